@@ -11,7 +11,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Change children", &["start", "replace", "pause", "resume", "stop", "trigger", "call"]),
     ("Inspect children", &["lookup", "explain", "state", "export", "history", "events"]),
     ("Manage members", &["members", "cordon", "uncordon", "plan", "drain", "wait", "forget"]),
-    ("Set up and back up", &["snapshot", "keygen", "peer-id", "schema", "epoch", "completions"]),
+    (
+        "Set up and back up",
+        &["snapshot", "retire", "keygen", "peer-id", "schema", "epoch", "completions"],
+    ),
     ("Try and test", &["demo", "bench", "sim"]),
 ];
 

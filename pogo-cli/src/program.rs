@@ -73,6 +73,7 @@ enum Command {
     /// degraded, or if the deploy records cannot be read within 3 s.
     Status(client::Target),
     Kinds(client::kinds::KindsArgs),
+    Retire(client::retire::RetireArgs),
     Wait(client::wait::WaitArgs),
     State(client::state::StateArgs),
     Export(client::export::ExportArgs),
@@ -133,6 +134,7 @@ pub fn main(build: Build) -> ExitCode {
         Command::State(args) => client_exit_code(run(client::state::run(args))),
         Command::Export(args) => client_exit_code(run(client::export::run(args))),
         Command::Rollback(args) => client_exit_code(run(client::rollback::run(args))),
+        Command::Retire(args) => client_exit_code(run(client::retire::run(args))),
         Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,

@@ -243,6 +243,11 @@ macro_rules! for_each_case {
             100 rows due_rows_are_found_in_order_with_their_tags [Rows];
             101 rows pages_of_rows_are_ordered_and_filtered [Rows];
             102 rows response_with_large_rows_ends_early [Rows];
+            103 rows seizure_fences_only_the_first_row [Rows];
+            104 rows closed_kind_accepts_only_imports [Rows];
+            105 rows census_counts_entities_flags_and_overdue_rows [Rows];
+            106 rows home_is_removed_only_after_its_rows_are_erased [Rows];
+            107 rows dump_has_homes_rows_and_records_of_one_instant [Rows, Dumps];
         }
     };
 }
@@ -272,9 +277,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_numbered_1_to_102_and_have_unique_names() {
+    fn cases_are_numbered_1_to_107_and_have_unique_names() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
-        assert_eq!(numbers, (1..=102).collect::<Vec<u8>>());
+        assert_eq!(numbers, (1..=107).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();
         assert_eq!(names.len(), cases().len());
     }

@@ -5,10 +5,11 @@ use pogo_core::{
     membership::{
         MembershipError,
         rows::{
-            Contents, DueQuery, Home, LoadedRow, PageQuery, RowChange, RowCommit, RowHead,
-            RowRequest, RowResponse,
+            Census, Contents, DueQuery, Home, LoadedRow, PageQuery, RowChange, RowCommit, RowHead,
+            RowRequest, RowResponse, Tag,
         },
     },
+    time::WallTime,
 };
 
 use crate::{
@@ -37,7 +38,16 @@ impl Member {
 
     pub(crate) async fn load_all(&self, ids: &[&str]) -> Outcome<Vec<LoadedRow>> {
         let ids = ids.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
-        let response = self.row_request(RowRequest::Load { ids, confirm: false }).await??;
+        self.loaded(RowRequest::Load { ids, confirm: false }).await
+    }
+
+    pub(crate) async fn seize(&self, ids: &[&str], tag: Tag) -> Outcome<Vec<LoadedRow>> {
+        let ids = ids.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
+        self.loaded(RowRequest::Seize(ids, tag)).await
+    }
+
+    async fn loaded(&self, request: RowRequest) -> Outcome<Vec<LoadedRow>> {
+        let response = self.row_request(request).await??;
         if let RowResponse::Loaded { rows, .. } = response {
             Ok(rows)
         } else {
@@ -80,5 +90,35 @@ impl Member {
     pub(crate) async fn page(&self, query: PageQuery) -> Outcome<Vec<(RowHead, Contents)>> {
         let response = self.row_request(RowRequest::Page(query)).await??;
         if let RowResponse::Page(page) = response { Ok(page) } else { unexpected(&response) }
+    }
+
+    pub(crate) async fn import(&self, commit: RowCommit) -> Outcome<bool> {
+        let response = self.row_request(RowRequest::Import(vec![commit])).await??;
+        if let RowResponse::Committed(all) = response {
+            Ok(all == [true])
+        } else {
+            unexpected(&response)
+        }
+    }
+
+    pub(crate) async fn close_kinds(&self, kinds: &[&str]) -> Outcome {
+        let kinds = kinds.iter().map(|it| Kind::new(*it)).collect::<Result<_, _>>()?;
+        let response = self.row_request(RowRequest::Close(kinds)).await??;
+        if response == RowResponse::Done { Ok(()) } else { unexpected(&response) }
+    }
+
+    pub(crate) async fn census(&self, overdue_before: WallTime) -> Outcome<Vec<Census>> {
+        let response = self.row_request(RowRequest::Census(overdue_before)).await??;
+        if let RowResponse::Census(kinds) = response { Ok(kinds) } else { unexpected(&response) }
+    }
+
+    pub(crate) async fn erase(&self, kind: &str) -> Outcome<u64> {
+        let response = self.row_request(RowRequest::Erase(Kind::new(kind)?)).await??;
+        if let RowResponse::Erased(count) = response { Ok(count) } else { unexpected(&response) }
+    }
+
+    pub(crate) async fn remove_home(&self, kind: &str) -> Outcome<Vec<Home>> {
+        let response = self.row_request(RowRequest::RemoveHome(Kind::new(kind)?)).await??;
+        if let RowResponse::Homes(homes) = response { Ok(homes) } else { unexpected(&response) }
     }
 }

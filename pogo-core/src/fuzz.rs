@@ -89,6 +89,8 @@ fn sample_snapshots() -> Option<[ClusterSnapshot; 2]> {
         alarms: [("a".parse().ok()?, record(None))].into(),
         origin: None,
         coverage: Coverage::Whole,
+        homes: Vec::new(),
+        rows: Vec::new(),
     };
     let empty = full.clone().select(|_, _| false);
     Some([ClusterSnapshot { origin: None, coverage: Coverage::Whole, ..empty }, full])

@@ -18,6 +18,7 @@ const STOP_DELAYS = {
 const MOST_LINES = 500;
 const LOG_DRAW_MS = 50;
 const AGAIN = 500;
+const SHARDED_REFRESH_MS = 1_000;
 const id = (name) => document.getElementById(name);
 
 export class ChildPage {
@@ -107,7 +108,7 @@ export class ChildPage {
     const member = this.model.memberOf(child);
     const note = withLocalTime(child.note);
     setText(id("child-problem"), note);
-    const parts = [stateElement(child.status), member ? `on ${member}` : !state.suspended && "unassigned", this.model.kinds[child.kind], count(child.restarts, "restart"), !child.problem && note];
+    const parts = [stateElement(child.status), member ? `on ${member}` : !state.suspended && !this.lookup.idle && "unassigned", this.model.kinds[child.kind], count(child.restarts, "restart"), !child.problem && note];
     id("child-now").replaceChildren(...parts.filter(Boolean).map((part) => make("span", "", part)));
   }
 
@@ -134,7 +135,10 @@ export class ChildPage {
 
   /** Takes the member's description of the child, or null if there is no such child. */
   lookedUp(child) {
-    const isIdle = child?.status.suspended === "idle";
+    // The stream never has a sharded entity, so its page asks again.
+    const isSharded = Boolean(child) && this.model.kinds.includes(`${child.kind}@shard`);
+    if (isSharded && !this.timer) this.timer = setTimeout(() => { this.timer = null; this.load(); }, SHARDED_REFRESH_MS);
+    const isIdle = isSharded || child?.status.suspended === "idle";
     // A child that is neither idle nor gone is about to appear in the stream.
     this.lookup = { isDone: isIdle || !child, idle: isIdle ? child : null };
     this.live();
@@ -153,7 +157,7 @@ export class ChildPage {
     };
     const entries = [...fields(child.finding), ...Object.entries(facts)].filter(([, value]) => value !== null && value !== undefined && value !== "");
     id("child-facts").replaceChildren(...entries.flatMap(([name, value]) => [make("dt", "", name), make("dd", "", String(value))]));
-    id("child-spec").textContent = printableLines(JSON.stringify(child.spec, null, 2));
+    id("child-spec").textContent = printableLines(JSON.stringify(child.spec, null, 2) ?? "");
     // A paused child publishes no status, so only the member knows whether it has a schedule.
     if (child.finding?.schedule || child.spec?.args?.schedule || child.status.suspended === "paused") this.runs.follow(this.id);
   }

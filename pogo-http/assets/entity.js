@@ -60,7 +60,8 @@ export class EntityView {
     const entity = child && this.model.entityKinds?.includes(child.kind) ? child : null;
     const id = entity && this.model.acts ? entity.id : null;
     this.root.hidden = !entity;
-    this.isIdle = entity?.status === IDLE;
+    // A sharded entity is listed as idle even while it runs.
+    this.isIdle = entity?.status === IDLE && !this.model.kinds?.includes(`${this.model.kinds[entity.kind]}@shard`);
     if (id !== this.id) this.follow(id);
     if (id === null) setText(this.note, "The state, alarm and outbox are shown only with the full-access token.");
   }

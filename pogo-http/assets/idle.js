@@ -3,11 +3,11 @@
 // Finds idle entities, which the live stream only counts.
 
 import { read } from "./actions.js";
-import { count, IDLE, number } from "./words.js";
+import { count, IDLE, number, STATES } from "./words.js";
 
 /** @import { Model } from "./model.js" */
 /** @import { Child } from "./replicas.js" */
-/** @typedef {{ id: string, kind: string, restarts: number }} ChildInfo */
+/** @typedef {{ id: string, kind: string, restarts: number, status: { state: string, suspended?: string, last?: string } }} ChildInfo */
 /** @typedef {{ text: string, kind: number | null, member: number | null, status: number | null }} Filter */
 
 const LIMIT = 500;
@@ -15,13 +15,14 @@ const TYPING_MS = 150;
 const REFRESH_MS = 2_000;
 
 /**
- * Returns the row of an idle entity.
+ * Returns the row of an idle or sharded entity.
  * @param {Model} model
  * @param {ChildInfo} child
  * @returns {Child}
  */
-export function idleRow(model, { id, kind, restarts }) {
-  return { id, kind: model.kinds?.indexOf(kind) ?? -1, member: -1, status: IDLE, restarts, note: "", problem: false, group: "" };
+export function idleRow(model, { id, kind, restarts, status: { state, suspended, last } }) {
+  const status = STATES.findIndex(({ name }) => name === (suspended ?? state));
+  return { id, kind: model.kinds?.indexOf(kind) ?? -1, member: -1, status, restarts, note: last ?? "", problem: last !== undefined, group: "" };
 }
 
 export class IdleSearch {

@@ -14,7 +14,8 @@ import { duration, make, natural, number, setText, stateElement, STATES } from "
  * @typedef {object} Kind
  * @property {string} kind
  * @property {boolean} is_entity
- * @property {boolean} [is_sharded]
+ * @property {{ is_estimate: boolean, shards: number, running_shards: number }} [sharded]
+ * @property {number} [limit_used]
  * @property {number} running
  * @property {number} idle
  * @property {number} other
@@ -119,6 +120,17 @@ function total({ handlers }, rate) {
   return handlers.reduce((sum, handler) => sum + handler[rate], 0);
 }
 
+/**
+ * Describes the shards of a sharded kind, and the use of `max_running_entities`.
+ * @param {Kind} kind
+ * @returns {string}
+ */
+function shardsOf({ sharded, limit_used: used }) {
+  if (!sharded) return "";
+  const limit = used === undefined ? "" : `, up to ${Math.round(used * 100)} % of a member's limit`;
+  return `${sharded.running_shards} of ${sharded.shards} shards running${limit}`;
+}
+
 /** The line of one kind, which expands to its traffic if the kind is an entity. */
 class KindView {
   /**
@@ -132,9 +144,10 @@ class KindView {
       const value = make("b");
       return { name, value, element: make("span", `tally ${name}`, status < 0 ? name : stateElement(status), " ", value) };
     });
+    this.shards = make("small", "shards");
     this.requests = make("span");
     this.errors = make("span", "failed");
-    const line = [make("strong", "name", kind), ...this.counts.map(({ element }) => element), make("span", "rates", this.errors, this.requests)];
+    const line = [make("strong", "name", kind), ...this.counts.map(({ element }) => element), this.shards, make("span", "rates", this.errors, this.requests)];
     this.traffic = isEntity ? new TrafficView(list) : null;
     /** @type {HTMLElement} */
     this.element = this.traffic
@@ -147,9 +160,10 @@ class KindView {
   /** @param {Kind} kind */
   draw(kind) {
     for (const { name, value, element } of this.counts) {
-      setText(value, kind.is_sharded ? "–" : number(kind[name]));
+      setText(value, (name === "idle" && kind.sharded?.is_estimate ? "~" : "") + number(kind[name]));
       element.hidden = kind[name] === 0 && name !== "running" && !(name === "idle" && kind.is_entity);
     }
+    setText(this.shards, shardsOf(kind));
     if (!this.traffic) return;
     const errors = total(kind, "errors_per_second");
     setText(this.requests, `${figure(total(kind, "per_second"))} requests/s`);

@@ -291,6 +291,7 @@ impl Interface {
             .route("/v1/failures", get(crate::status::failures).layer(metrics_limit.clone()))
             .route("/v1/status", get(crate::status::show).layer(metrics_limit.clone()))
             .route("/v1/kinds", get(kinds::show).layer(lists.clone()))
+            .route("/v1/kinds/{kind}", axum::routing::delete(kinds::retire))
             .merge(member_routes())
             .merge(crate::routes::export::routes())
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))

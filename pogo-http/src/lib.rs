@@ -40,6 +40,7 @@ mod quorum_status;
 mod restore_status;
 mod routes;
 mod server;
+mod sharded_status;
 
 #[cfg(feature = "tls")]
 pub use self::server::tls::{Certificates, TlsError, client_settings};

@@ -8,7 +8,7 @@ use pogo_core::{
     membership::{Health, MemberStatus, QuorumHealth, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
     runtime::{
-        ModeChange,
+        ModeChange, ShardedKind,
         internal::{self, ListConflict, RolloutProblem},
     },
 };
@@ -16,15 +16,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    Interface, auth::Access, display, error::ApiError, restore_status::RestoreStatus,
+    Interface,
+    auth::Access,
+    display,
+    error::ApiError,
+    restore_status::RestoreStatus,
     routes::services::Services,
+    sharded_status::{ShardedStatus, take_shards},
 };
 
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";
 
 /// Maximum number of children in [`ClusterStatus::problems`].
-const MAX_CHILDREN: usize = 100;
+pub(super) const MAX_CHILDREN: usize = 100;
 
 /// A summary of the cluster, as one member sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +55,9 @@ pub struct ClusterStatus {
     /// The state of the voters, if the cluster has `quorum=N`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumHealth>,
+    /// The sharded kinds. `children` counts neither their entities nor their shards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sharded: Vec<ShardedKind>,
 }
 
 /// A member or child that needs attention.
@@ -74,7 +82,7 @@ impl Problem {
         Self { child: None, member, status, reason: reason.into() }
     }
 
-    fn of_child(child: &ChildInfo) -> Option<Self> {
+    pub(super) fn of_child(child: &ChildInfo) -> Option<Self> {
         let reason = problem(child)?;
         let status = status_name(child).to_owned();
         Some(Self {
@@ -91,7 +99,7 @@ impl Problem {
         Self { child: Some(name.to_owned()), member: None, status, reason }
     }
 
-    fn of_fork(id: &ChildId) -> Self {
+    pub(super) fn of_fork(id: &ChildId) -> Self {
         let reason = format!("a replaced or conflicting state is retained: see `pogo state {id}`");
         Self { child: Some(id.to_string()), member: None, status: "forked".to_owned(), reason }
     }
@@ -133,6 +141,7 @@ impl ClusterStatus {
             notices: Vec::new(),
             mode_changes: Vec::new(),
             quorum: None,
+            sharded: Vec::new(),
         }
     }
 
@@ -225,7 +234,7 @@ impl ClusterStatus {
     }
 
     /// Adds the problems of services before those of children, which they may displace up to half of the limit.
-    fn with_services(mut self, mut services: Vec<Problem>) -> Self {
+    pub(super) fn with_services(mut self, mut services: Vec<Problem>) -> Self {
         let total = self.problems.len() + services.len();
         let first = self.problems.iter().take_while(|it| it.child.is_none()).count();
         self.healthy &= services.is_empty();
@@ -361,12 +370,14 @@ pub(super) async fn show(
     let members = supervisor.members().await?;
     let metrics = supervisor.metrics().await?;
     let backend = supervisor.health().await?;
-    let children = supervisor.which_children(Listing::Global).await?;
+    let mut children = supervisor.which_children(Listing::Global).await?;
+    let shards = take_shards(supervisor, &mut children);
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
-    let (services, restore) = tokio::join!(
+    let (services, restore, sharded) = tokio::join!(
         Services::read(supervisor, &children),
-        RestoreStatus::read(supervisor, &backend)
+        RestoreStatus::read(supervisor, &backend),
+        ShardedStatus::read(supervisor)
     );
     // A parser's message can quote a secret in the file.
     let redact =
@@ -374,6 +385,7 @@ pub(super) async fn show(
     let mut status =
         ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
             .with_services(services?.problems)
+            .with_sharded(sharded, shards)
             .with_list_conflicts(internal::list_conflicts(supervisor).await?)
             .with_rollout(internal::rollout_problems(supervisor).await?)
             .with_unreachable(&internal::unreachable_members(supervisor).await?)
@@ -392,7 +404,7 @@ pub(super) async fn show(
     Ok(Json(status.with_restore(&members, restore)))
 }
 
-/// The children that have ended with a failure, and the state of the voters. Unlike the full summary, this is cheap enough to poll.
+/// The children that have ended with a failure, the problems of sharded kinds, and the state of the voters. Unlike the full summary, this is cheap enough to poll.
 #[derive(Debug, Serialize)]
 pub(super) struct Failures {
     problems: Vec<Problem>,
@@ -403,9 +415,13 @@ pub(super) struct Failures {
 
 pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failures>, ApiError> {
     let ended = api.supervisor()?.failed_children().await?;
-    let problems = ended.iter().take(MAX_CHILDREN).map(Problem::of_ended).collect();
+    let sharded = ShardedStatus::read(api.supervisor()?).await;
     let quorum = api.supervisor()?.metrics().await?.quorum;
-    Ok(Json(Failures { problems, omitted: ended.len().saturating_sub(MAX_CHILDREN), quorum }))
+
+    let total = ended.len() + sharded.problems.len() + sharded.omitted;
+    let problems = ended.iter().map(Problem::of_ended).chain(sharded.problems);
+    let problems: Vec<_> = problems.take(MAX_CHILDREN).collect();
+    Ok(Json(Failures { omitted: total - problems.len(), problems, quorum }))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) struct Connection {
     /// Identifies the running server. Every request carries it, because a pooler can hide a failover.
     pub(crate) server: String,
     /// The id of the scope on that server.
-    scope: Option<i32>,
+    pub(crate) scope: Option<i32>,
     /// The channel on which writers announce urgent entries.
     pub(crate) channel: String,
     pub(crate) durability: Durability,

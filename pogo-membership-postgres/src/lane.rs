@@ -70,6 +70,11 @@ impl Lane {
         Self { notified: Arc::clone(&self.notified), ..self.another() }
     }
 
+    /// Opens a socket to the same address. No lane shares it, so it can have a transaction of several requests.
+    pub(crate) async fn private_socket(&self) -> Result<Socket, StoreError> {
+        self.pool.open_private().await
+    }
+
     /// Waits until an abandoned request has ended or is late, and returns whether the lane is closed.
     pub(crate) async fn has_failed(&self) -> bool {
         self.failure.lock().await.is_some()

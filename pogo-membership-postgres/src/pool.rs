@@ -85,6 +85,11 @@ impl Pool {
         Ok(socket)
     }
 
+    /// Opens a socket that never joins the pool.
+    pub(crate) async fn open_private(&self) -> Result<Socket, StoreError> {
+        Socket::open(&self.config, &self.address, &watch::Sender::new(())).await
+    }
+
     /// Takes back a socket whose request has its response.
     pub(crate) fn put(&self, socket: Socket) {
         let mut state = lock(&self.state);

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use pogo_core::{
     id::MemberId,
     membership::{
-        ExpelOutcome, MembershipError,
+        DumpCursor, DumpPage, ExpelOutcome, MembershipError,
         rows::{RowRequest, RowResponse},
     },
     record::{Key, Stamp},
@@ -84,6 +84,13 @@ impl SessionRequests for Store {
 
     async fn rows(shared: &Shared, request: RowRequest) -> Result<RowResponse, MembershipError> {
         rows::execute(shared, request).await
+    }
+
+    async fn dump_with_rows(
+        shared: &Shared,
+        cursor: Option<&DumpCursor>,
+    ) -> Result<Option<DumpPage>, MembershipError> {
+        rows::dump_page(shared, cursor).await
     }
 
     async fn resume(

@@ -41,6 +41,8 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
             include_str!("sql/v2/homes.sql"),
             include_str!("sql/v2/row_reads.sql"),
             include_str!("sql/v2/row_writes.sql"),
+            include_str!("sql/v2/row_kinds.sql"),
+            include_str!("sql/v2/dump.sql"),
         ),
     },
 ];

@@ -23,6 +23,8 @@ use crate::text::{printable, printable_name};
 /// The list has the five entities with the highest rates, and the five with the highest `BUSY`. Each member keeps
 /// only its top eight of both for every 5 s, so the figures of an entity that does not stand out can be too low.
 ///
+/// A sharded kind has a further line, with its shards and the use of `max_running_entities`. `~` marks an estimate.
+///
 /// A member keeps its figures in memory until it exits. The command names a member whose figures are missing. That
 /// happens if it does not respond within 2 s or serves no HTTP API. On a store, members need `calls` in their
 /// URLs to reach each other.
@@ -68,8 +70,9 @@ fn to_text(all: &Kinds, has_details: bool) -> String {
             parts.push(table(head, &kind.busiest.iter().map(entity_row).collect::<Vec<_>>()));
         }
     }
-    if all.kinds.iter().any(|it| it.is_sharded) {
-        parts.push("the entities of sharded kinds are not counted\n".to_owned());
+    let sharded: String = all.kinds.iter().filter_map(sharded_line).collect();
+    if !sharded.is_empty() {
+        parts.push(sharded);
     }
     if !all.unreported.is_empty() {
         let members = printable(&all.unreported.join(", "));
@@ -78,23 +81,31 @@ fn to_text(all: &Kinds, has_details: bool) -> String {
     parts.join("\n")
 }
 
+fn sharded_line(kind: &KindSummary) -> Option<String> {
+    let counts = printable(&kind.sharded.as_ref()?.to_string());
+    let limit =
+        kind.limit_used.map(|it| format!("; members use up to {:.0}% of their limit", it * 100.0));
+    Some(format!("sharded {counts}{}\n", limit.unwrap_or_default()))
+}
+
 fn kind_row(kind: &KindSummary) -> [String; 7] {
     let total = |of: fn(&HandlerSummary) -> f64| {
         if kind.is_entity { rate(kind.handlers.iter().map(of).sum()) } else { String::new() }
     };
     [
         printable_name(&kind.kind),
-        child_count(kind, kind.running),
-        child_count(kind, kind.idle),
-        child_count(kind, kind.other),
-        child_count(kind, kind.unhealthy),
+        kind.running.to_string(),
+        idle_count(kind),
+        kind.other.to_string(),
+        kind.unhealthy.to_string(),
         total(|it| it.per_second),
         total(|it| it.errors_per_second),
     ]
 }
 
-pub(super) fn child_count(kind: &KindSummary, count: u64) -> String {
-    if kind.is_sharded { "-".to_owned() } else { count.to_string() }
+pub(super) fn idle_count(kind: &KindSummary) -> String {
+    let is_estimate = kind.sharded.as_ref().is_some_and(|it| it.is_estimate);
+    format!("{}{}", if is_estimate { "~" } else { "" }, kind.idle)
 }
 
 fn handler_row(handler: &HandlerSummary) -> [String; 6] {

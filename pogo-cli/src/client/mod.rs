@@ -30,6 +30,7 @@ mod printing;
 mod queries;
 mod readiness;
 mod restore_report;
+pub(crate) mod retire;
 mod rollout;
 mod scheduled_runs;
 pub(crate) mod snapshot;

@@ -6,6 +6,7 @@ use std::{
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
+    pin::pin,
     time::{Duration, Instant},
 };
 
@@ -24,6 +25,7 @@ use super::{
     connection::Upload,
     options::Target,
     outcome::{Answered, ClientError},
+    printing::note,
     restore_report::{describe_restore, failures},
     table::printable,
 };
@@ -56,7 +58,7 @@ pub(crate) enum SnapshotCommand {
     ///
     /// The command verifies a private temporary copy in the directory of FILE, or in `TMPDIR` (by default `/tmp`) for
     /// a pipe. The member holds the specs and up to 16 MiB of states in memory. On a store, it keeps further
-    /// states in its own `TMPDIR`.
+    /// states and sharded entities in its own `TMPDIR`.
     ///
     /// A transfer times out only if it makes no progress: after 30 s if a client stops reading, and otherwise after
     /// at least 10 minutes.
@@ -72,6 +74,9 @@ pub(crate) enum SnapshotCommand {
     /// Newer changes are left alone, so restoring twice is safe. A running child restarts only if
     /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged or the
     /// cluster cannot run one of its children. With `quorum=N`, the member must reach a quorum of voters.
+    ///
+    /// A saved entity becomes a row if its kind is sharded here, and a child otherwise. A whole file needs sharded kinds
+    /// without entities, and those do not run until the restore has finished.
     ///
     /// Until a restore of a whole file has finished, `pogo status` and `pogo wait` fail, and no save is exact. If it was
     /// interrupted, run the command again, or give up with --abandon. A file that was saved meanwhile may lack
@@ -265,15 +270,23 @@ fn select<R>(snapshot: SnapshotFile<R>, names: &[String]) -> Result<SnapshotFile
 }
 
 async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
-    let mut response = open(client, "/v1/snapshot", None).await?;
+    let mut response = with_progress(open(client, "/v1/snapshot", None)).await?;
     let is_stdout = file == Path::new("-");
     // The temporary directory may be small, or in memory.
     let path = resolve(file).ok().filter(|_| !is_stdout && !is_special(file));
     let directory =
         path.as_deref().and_then(Path::parent).map_or_else(env::temp_dir, Path::to_owned);
     let mut spool = Spool::new(&directory);
+    let mut bytes = 0;
+    let mut shown = Instant::now();
     while let Some(part) = next_part(client, &mut response).await? {
         spool.write_all(&part)?;
+        bytes += part.len();
+
+        if shown.elapsed() >= PROGRESS_INTERVAL {
+            shown = Instant::now();
+            note(format_args!("saving: {} MB", bytes / 1_000_000));
+        }
     }
     let snapshot = SnapshotFile::open(&mut spool)?;
     let summary = snapshot.summary();
@@ -302,6 +315,21 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
     }
     replace(file, &mut spool).map_err(|error| file_error(file, &error))?;
     client.show(&Saved { summary, scope }, describe_save)
+}
+
+/// Reports the wait for the first part of a save. The member sends nothing until it has read the whole store.
+async fn with_progress<T>(first_part: impl Future<Output = T>) -> T {
+    let began = Instant::now();
+    let mut first_part = pin!(first_part);
+    loop {
+        if let Ok(result) = timeout(PROGRESS_INTERVAL * 5, &mut first_part).await {
+            return result;
+        }
+        note(format_args!(
+            "saving: the member has been reading for {} s",
+            began.elapsed().as_secs()
+        ));
+    }
 }
 
 /// Waits until the agent has joined, then sends the request.

@@ -33,8 +33,13 @@ fn to_text(status: &ClusterStatus) -> String {
     let notices: Vec<_> =
         status.notices.iter().map(|it| format!("notice:   {}\n", printable(it))).collect();
     let voters = status.quorum.as_ref().map(|it| format!("voters:   {it}\n")).unwrap_or_default();
-    let summary =
-        format!("members:  {members}\n{voters}children: {children}\n{}\n", notices.concat());
+    let sharded: Vec<_> = status
+        .sharded
+        .iter()
+        .map(|it| format!("sharded:  {}\n", printable(&it.to_string())))
+        .collect();
+    let details = [sharded, notices].concat().concat();
+    let summary = format!("members:  {members}\n{voters}children: {children}\n{details}\n");
     let heading = match status.problems.len().saturating_add(status.omitted) {
         0 => return summary + "nothing needs attention\n",
         1 => "1 problem needs attention".to_owned(),

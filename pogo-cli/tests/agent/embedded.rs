@@ -1,6 +1,10 @@
 //! Tests of the commands against members that an application embeds, and against their entities.
 
-use std::time::Duration;
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 
 use pogo::{
     Builder, Child, ChildContext, ChildSpec, Exit, Status, Supervisor,
@@ -78,6 +82,19 @@ impl Service {
         let (actual, text) = self.run(args);
         assert_eq!(actual, code, "{args:?}: {text}");
         text
+    }
+
+    /// Returns the whole response to a request for the metrics.
+    pub(super) fn metrics(&self) -> String {
+        let address = self.server.address().unwrap().to_string();
+        let request =
+            format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     pub(super) fn deposit(&self, name: &str, amount: u64) -> u64 {

@@ -1,6 +1,6 @@
 //! Tests of `pogo children --prefix --limit` and `pogo export`.
 
-use std::{process::Output, time::Duration};
+use std::process::Output;
 
 use axum::{
     Json, Router,
@@ -101,31 +101,6 @@ fn export_prints_plain_states_through_a_member_without_the_kind() {
     for kind in ["acount", "account/", "account/eu/a"] {
         let refusal = gateway.expect(1, &["export", kind]);
         assert!(refusal.contains("no member runs entities of the kind"), "{refusal}");
-    }
-}
-
-#[derive(Default, serde::Serialize, serde::Deserialize)]
-struct Cart(u32);
-
-#[pogo::entity(kind = "cart", sharded)]
-impl Cart {
-    fn add(&mut self) {
-        self.0 += 1;
-    }
-}
-
-#[test]
-fn rows_never_look_absent_even_if_no_member_runs_their_kind() {
-    let host = Service::start(member("rows", "a").kind(Cart::kind()));
-    let cart = Cart::named(&host.member, "ada").unwrap();
-    host.runtime.block_on(cart.add().within(Duration::from_secs(60)).into_future()).unwrap();
-    let gateway = Service::start(member("rows", "b"));
-    host.runtime.block_on(host.member.shutdown());
-
-    assert!(gateway.expect(0, &["export", "cart"]).ends_with("entities exported: 1\n"));
-    assert!(gateway.expect(0, &["kinds", "cart"]).contains("cart  -"));
-    for command in [&["children", "--prefix", "cart/"][..], &["explain", "cart/ada"]] {
-        assert!(gateway.expect(1, command).contains("is sharded"));
     }
 }
 

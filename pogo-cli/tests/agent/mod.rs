@@ -51,6 +51,7 @@ mod schedules;
 mod secrets;
 mod sets;
 mod settings;
+mod sharded;
 #[cfg(unix)]
 mod signals;
 mod snapshots;

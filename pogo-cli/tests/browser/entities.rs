@@ -1,9 +1,14 @@
 //! Tests the kinds, the search for idle entities and an entity's page against a real member.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
 
 use pogo::{
-    ChildId, Listing, Status, Supervisor,
+    Builder, ChildId, Listing, Status, Supervisor,
     entity::{Context, Delivery},
     http::{Settings, Token},
 };
@@ -52,6 +57,35 @@ impl Safe {
     }
 }
 
+/// Simulates a bug in the decoder of [`Meter`].
+static REJECTS_NEGATIVE: AtomicBool = AtomicBool::new(false);
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(try_from = "i64")]
+struct Meter(i64);
+
+impl TryFrom<i64> for Meter {
+    type Error = &'static str;
+
+    fn try_from(reading: i64) -> Result<Self, Self::Error> {
+        if reading < 0 && REJECTS_NEGATIVE.load(SeqCst) {
+            Err("negative reading")
+        } else {
+            Ok(Self(reading))
+        }
+    }
+}
+
+#[pogo::entity(kind = "meter", sharded)]
+impl Meter {
+    const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
+
+    fn add(&mut self, amount: i64) -> i64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
 struct Service {
     member: Supervisor,
     address: SocketAddr,
@@ -60,10 +94,13 @@ struct Service {
 
 impl Service {
     fn start(scope: &str) -> Self {
+        Self::start_with(Supervisor::builder(scope).kind(Safe::kind()))
+    }
+
+    fn start_with(builder: Builder) -> Self {
         let runtime = Runtime::new().unwrap();
         let (member, address) = runtime.block_on(async {
-            let builder = Supervisor::builder(scope).backend("memory://entities?name=a");
-            let member = builder.kind(Safe::kind()).start().await.unwrap();
+            let member = builder.backend("memory://entities?name=a").start().await.unwrap();
             let mut settings = Settings::default();
             settings.tokens.all = Token::new("full".to_owned());
             settings.tokens.read = Token::new("look".to_owned());
@@ -221,4 +258,45 @@ fn full_access_shows_the_outbox_and_the_state_and_cancels_a_message() {
     wait_for_text(&mut page, "#child-entity", "only with the full-access token");
     let html = page.value("document.documentElement.outerHTML").to_string();
     assert!(!html.contains(SECRET) && !html.contains(&u64::MAX.to_string()), "{html}");
+}
+
+#[test]
+fn broken_sharded_entity_is_found_among_many_and_restarted() {
+    const BROKEN: usize = 217;
+    const LINK: &str = "#problems a[href='#/child/meter%2F217']";
+    let service = Service::start_with(Supervisor::builder("sharded").kind(Meter::kind()));
+    let add = |number: usize, amount, seconds| {
+        let call = Meter::named(&service.member, number).unwrap().add(amount);
+        service.runtime.block_on(call.within(Duration::from_secs(seconds)).into_future()).ok()
+    };
+    let failing = || service.runtime.block_on(service.member.count_sharded()).unwrap()[0].failing;
+
+    for number in 0..300 {
+        add(number, if number == BROKEN { -42 } else { 1 }, 60).unwrap();
+    }
+    let mut page = service.page("full");
+    wait_for_text(&mut page, "[data-kind=meter] .shards", "8 of 8 shards running");
+    wait_for_text(&mut page, "[data-kind=meter] .tally.idle", "300");
+
+    // No entity is in memory, so the next call must decode the state.
+    REJECTS_NEGATIVE.store(true, SeqCst);
+    wait_for("the entity is failing", || {
+        assert_eq!(add(BROKEN, 0, 1), None);
+        (failing() == 1).then_some(())
+    });
+    assert_eq!(add(BROKEN + 1, 1, 60), Some(2));
+
+    page.click(LINK);
+    wait_for_text(&mut page, "#child-now", "backoff");
+    wait_for_text(&mut page, "#child-entity pre", "-42");
+    page.screenshot("broken-row");
+
+    page.click("[data-action=restart]:not([hidden])");
+    REJECTS_NEGATIVE.store(false, SeqCst);
+    page.click("dialog[open] [data-test=confirm]");
+    wait_for_text(&mut page, "#child-now", "idle");
+    page.wait(&format!("!document.querySelector({})", json!(LINK)));
+
+    assert_eq!(failing(), 0);
+    assert_eq!(add(BROKEN, 0, 60), Some(-42));
 }

@@ -9,8 +9,8 @@ use pogo_core::{
     membership::{
         MembershipError,
         rows::{
-            Contents, DueQuery, Expected, Home, PageQuery, RESPONSE_BYTES, RowChange, RowCommit,
-            RowRequest, RowStatus, Tag,
+            Census, Contents, DueQuery, Expected, Home, PageQuery, RESPONSE_BYTES, RowChange,
+            RowCommit, RowRequest, RowStatus, Tag,
         },
     },
     record::Stage,
@@ -24,6 +24,7 @@ use crate::{
 };
 
 const ID: &str = "cart/zoë";
+const FORK: &str = "cart@fork/0/0";
 
 fn home(kind: &str, shards: u16) -> Outcome<Home> {
     Ok(Home { kind: Kind::new(kind)?, shards: NonZeroU16::new(shards).unwrap_or(NonZeroU16::MIN) })
@@ -288,5 +289,179 @@ pub(crate) async fn response_with_large_rows_ends_early(world: &World) -> Outcom
         [loaded, listed] == [4; 2],
         "a load has {loaded} rows and a page {listed}, instead of 4"
     );
+    Ok(())
+}
+
+pub(crate) async fn seizure_fences_only_the_first_row(world: &World) -> Outcome {
+    let [run, operator] = sharded_pair(world).await?;
+    insert_samples(&run).await?;
+    let ids = ["cart/a", "cart/B"];
+    let mut expected = run.load_all(&ids).await?;
+    let stale = run.prepare("cart/a", write(b"stale")).await?;
+
+    let tag = Tag(random());
+    expected.iter_mut().take(1).for_each(|it| it.expected = Expected::Tag(tag));
+    let seized = operator.seize(&ids, tag).await?;
+    ensure!(seized == expected, "a seizure returns {seized:?} instead of {expected:?}");
+    ensure!(!run.commit(stale.clone()).await?, "a run commits after the seizure of its row");
+
+    let edit = RowCommit { expected: Expected::Tag(tag), change: write(b"edited"), ..stale };
+    ensure!(operator.commit(edit).await?, "a commit with the tag of the seizure is refused");
+
+    for id in ["cart/deleted", "cart/missing"] {
+        let before = run.load(id).await?;
+        let seized = operator.seize(&[id], Tag(random())).await?;
+        ensure!(
+            seized == [before] && seized == [run.load(id).await?],
+            "a seizure changes {id} to {seized:?}"
+        );
+    }
+    Ok(())
+}
+
+pub(crate) async fn closed_kind_accepts_only_imports(world: &World) -> Outcome {
+    let [run, restore] = sharded_pair(world).await?;
+    run.changes(ID, write(b"old")).await?;
+    let are_closed = async || -> Outcome<Vec<bool>> {
+        let rows = run.load_all(&[ID, "cart/missing", "carts/a"]).await?;
+        Ok(rows.iter().map(|it| it.is_closed).collect())
+    };
+
+    restore.close_kinds(&["cart"]).await?;
+    let closed = are_closed().await?;
+    ensure!(closed == [true, true, false], "only `cart` is closed, but loads report {closed:?}");
+    run.changes("carts/a", write(b"open")).await?;
+
+    for id in [ID, "cart/new"] {
+        for change in [RowChange::Confirm, write(b"refused"), delete()] {
+            let commit = run.prepare(id, change).await?;
+            ensure!(!run.commit(commit.clone()).await?, "a closed kind accepts {commit:?}");
+        }
+
+        let import = restore.prepare(id, write(b"imported")).await?;
+        ensure!(restore.import(import.clone()).await?, "the import of {id} is refused");
+        let stale = RowCommit { change: write(b"stale"), ..import };
+        ensure!(!restore.import(stale).await?, "an import ignores the tag of {id}");
+        let value = run.load(id).await?.contents.unwrap_or_default().value;
+        ensure!(value == "imported", "{id} is {value:?} after its import");
+    }
+
+    for (kinds, expected) in [(&["carts"][..], [false, false, true]), (&[], [false; 3])] {
+        restore.close_kinds(kinds).await?;
+        let closed = are_closed().await?;
+        ensure!(closed == expected, "{kinds:?} are closed, but loads report {closed:?}");
+        run.changes(ID, write(b"open")).await?;
+    }
+    Ok(())
+}
+
+/// Inserts a row of the kind `cart` that retains a state, and is not an entity.
+async fn insert_fork(member: &Member) -> Outcome {
+    let status = RowStatus { flags: 8, ..RowStatus::default() };
+    let insert = member.prepare(ID, write_with(status, Some(b"retained"))).await?;
+    let fork = RowCommit { id: FORK.parse()?, shard: 256, ..insert };
+    ensure!(member.commit(fork).await?, "the row of a fork is refused");
+    Ok(())
+}
+
+pub(crate) async fn census_counts_entities_flags_and_overdue_rows(world: &World) -> Outcome {
+    let [one, two] = sharded_pair(world).await?;
+    insert_samples(&one).await?;
+    insert_fork(&one).await?;
+    one.changes("cart/vacant", write(b"")).await?;
+    one.changes("cart/b", write_with(RowStatus { flags: 1, ..RowStatus::default() }, Some(b"b")))
+        .await?;
+    one.close_kinds(&["carts"]).await?;
+
+    // Only `cart/B` and `cart/ab` are overdue.
+    let flagged = vec![(1, 2), (6, 1), (8, 1)];
+    let expected = [
+        Census { home: home("cart", 256)?, is_closed: false, rows: 7, flagged, overdue: 2 },
+        Census {
+            home: home("carts", 8)?,
+            is_closed: true,
+            rows: 1,
+            flagged: vec![(7, 1)],
+            overdue: 0,
+        },
+    ];
+    let census = two.census(WallTime::from_millis(21)).await?;
+    ensure!(census == expected, "the census is {census:?} instead of {expected:?}");
+    Ok(())
+}
+
+pub(crate) async fn home_is_removed_only_after_its_rows_are_erased(world: &World) -> Outcome {
+    let [one, two] = sharded_pair(world).await?;
+    insert_samples(&one).await?;
+    insert_fork(&one).await?;
+    let homes = two.remove_home("cart").await?;
+    ensure!(homes.len() == 2, "`cart` has rows, but the homes are {homes:?}");
+
+    let mut erased = 0;
+    while let count @ 1.. = two.erase("cart").await? {
+        erased += count;
+        ensure!(erased <= 8, "{erased} of 8 rows are erased");
+    }
+    ensure!(erased == 8, "{erased} of 8 rows are erased");
+    for row in one.load_all(&["cart/a", "cart/deleted", FORK]).await? {
+        ensure!(matches!(row.expected, Expected::Missing(_)), "an erasure leaves {row:?}");
+    }
+    ensure!(one.load("carts/a").await?.contents.is_some(), "an erasure affects another kind");
+
+    let late = one.prepare(ID, write(b"late")).await?;
+    let homes = two.remove_home("cart").await?;
+    ensure!(homes == [home("carts", 8)?], "`cart` is removed, but the homes are {homes:?}");
+    ensure!(!one.commit(late).await?, "a kind without a home gets a row");
+
+    let homes = one.homes(vec![home("cart", 16)?]).await?;
+    ensure!(homes.contains(&home("cart", 16)?), "a removed kind cannot get a new home: {homes:?}");
+    Ok(())
+}
+
+pub(crate) async fn dump_has_homes_rows_and_records_of_one_instant(world: &World) -> Outcome {
+    let [one, two] = sharded_pair(world).await?;
+    insert_samples(&one).await?;
+    // With this row, a typical backend needs more than one page for the rows.
+    one.changes("cart/large", write(&vec![7; RESPONSE_BYTES / 4])).await?;
+
+    let (mut homes, mut rows, mut record) = (Vec::new(), Vec::new(), None);
+    let mut cursor = None;
+    for version in 0..=u8::MAX {
+        // The record and the row have the same value whenever a page is read.
+        one.writes("state/a", &world.record(&one, &[version])).await?;
+        one.changes(ID, write(&[version])).await?;
+
+        let page = two.bounded("dump", two.records.dump(cursor.take(), None)).await??;
+        homes.extend(page.homes);
+        rows.extend(page.rows);
+        let stored = page.records.into_iter().rfind(|(key, _)| key.as_str() == "state/a");
+        record = stored.map_or(record, |(_, it)| it);
+
+        cursor = page.next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    ensure!(cursor.is_none(), "the dump never ends");
+    ensure!(homes == [home("cart", 256)?, home("carts", 8)?], "the dump has the homes {homes:?}");
+
+    let ids: Vec<_> = rows.iter().map(|(head, _)| head.id.as_str()).collect();
+    let expected = "cart/B cart/a cart/a% cart/ab cart/aë cart/large cart/late cart/zoë carts/a";
+    ensure!(ids.join(" ") == expected, "the dump has the rows {ids:?}");
+
+    let recorded = record.and_then(|it| it.value);
+    for (head, contents) in rows {
+        if head.id.as_str() == ID {
+            let is_same = recorded.as_ref() == Some(&contents.value);
+            ensure!(
+                is_same,
+                "the dump is not of one instant: it has {recorded:?} and {contents:?}"
+            );
+        } else {
+            let row = two.load(head.id.as_str()).await?;
+            let has_head = row.expected == Expected::Tag(head.tag) && row.status == head.status;
+            ensure!(has_head && row.contents == Some(contents), "the dump changes {head:?}");
+        }
+    }
     Ok(())
 }

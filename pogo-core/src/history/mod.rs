@@ -43,8 +43,6 @@ mod state_summary;
 mod tests;
 mod writer;
 
-#[cfg(feature = "runtime")]
-pub(crate) use self::operator::{Decision, accept};
 pub(crate) use self::{
     entry::{Alarm, Content, Entry},
     fork::Delivery,
@@ -62,4 +60,9 @@ pub use self::{
     keys::is_state_key,
     merge::after_state_merge,
     state_summary::StateSummary,
+};
+#[cfg(feature = "runtime")]
+pub(crate) use self::{
+    operator::{Decision, accept},
+    restore::first_checkpoint,
 };

@@ -54,3 +54,21 @@ pub(crate) fn restore_new(saved: &Record, stored: Option<&Record>, life: Life) -
     entry.raise_above(stamp.map(|it| it.version));
     entry.to_record()
 }
+
+/// Returns the record that begins a history with this checkpoint, for an entity that had none because it was a row.
+#[cfg(feature = "runtime")]
+pub(crate) fn first_checkpoint(
+    kind: crate::id::Kind,
+    life: Life,
+    state: bytes::Bytes,
+    alarm: super::Alarm,
+) -> Option<Record> {
+    use super::{Branch, Content, History, order::Position};
+
+    let position = Position { decisions: 0, checkpoints: 1, term: 1, sequence: 1 };
+    let branch = Branch::new(BootId::from_random(0), &[alarm.changed]);
+    let history = History::root(life, position, branch);
+
+    let clock = life.first_clock() + position.checkpoints;
+    Entry::new(kind, Content::Checkpoint, history, state, Some(alarm), clock).ok()?.to_record()
+}

@@ -100,7 +100,7 @@ impl Host {
                 slot.cause = wake.cause;
             }
             match slot.phase {
-                Phase::Loading => return true,
+                Phase::Loading | Phase::Striking => return true,
                 Phase::Running => {
                     self.emit(Effect::Woken(wake.id.clone(), Ok(())));
                     return true;

@@ -111,7 +111,7 @@ impl Host {
 
     fn on_applied(&mut self, id: &ChildId, row: &Row) {
         let Some(slot) = self.slots.get_mut(id) else { return };
-        slot.row = *row;
+        slot.row.clone_from(row);
 
         self.note_progress(id);
         self.rank(id);
@@ -180,7 +180,15 @@ impl Host {
             Operation::Checkpoint { number, .. } | Operation::Confirm(Some(number)) => number,
             Operation::Alarm { number, .. } => return self.on_alarm_written(id, number, refusal),
             Operation::Hold(_) => return self.release_straggler(id),
-            Operation::Confirm(None) | Operation::SetFailures(_) | Operation::Delete => return,
+            Operation::Strike(ref inherited) => {
+                return self.on_struck(id, inherited.clone(), refusal);
+            }
+            Operation::Confirm(None)
+            | Operation::SetFailures(..)
+            | Operation::ConfirmPause
+            | Operation::Acquit
+            | Operation::Quarantine
+            | Operation::Delete => return,
         };
 
         let child = id.clone();

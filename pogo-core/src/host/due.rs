@@ -12,7 +12,10 @@ use super::{
 };
 use crate::{
     id::{ChildId, Kind},
-    membership::rows::{DueQuery, Expected, RowHead, RowRequest, RowResponse},
+    membership::{
+        MembershipError,
+        rows::{DueQuery, Expected, RowHead, RowRequest, RowResponse},
+    },
     shard::{index_of, shard_id},
     time::{Now, Timestamp, WallTime},
 };
@@ -196,7 +199,9 @@ impl Host {
         }
 
         self.next_scan = self.now.mono + SCAN_INTERVAL;
+        // The shards stop with their session.
         if let Err(error) = response
+            && !matches!(error, MembershipError::SessionEnded)
             && let Some((name, _)) = sent.first()
             && let Some(index) = self.kinds.get(name).and_then(|it| it.serving.keys().next())
             && let Ok(shard) = shard_id(name.as_str(), *index)

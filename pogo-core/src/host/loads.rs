@@ -2,10 +2,15 @@
 
 use std::{mem, sync::Arc};
 
+use bytes::Bytes;
 use serde_json::Value;
 
 use super::{
-    Cause, Effect, Host, Lane, Refusal, lane::BATCH_ROWS, messages::Response, row::Row, slot::Phase,
+    Cause, Effect, Host, Lane, Refusal,
+    lane::BATCH_ROWS,
+    messages::Response,
+    row::{Pause, Row},
+    slot::{Operation, Phase},
 };
 use crate::{
     id::{ChildId, RunId},
@@ -72,7 +77,25 @@ impl Host {
         self.remove(id);
     }
 
+    /// Refuses a wake, and frees its place once `operation` has been committed.
+    pub(super) fn refuse_and_store(
+        &mut self,
+        id: &ChildId,
+        refusal: Refusal,
+        operation: Operation,
+    ) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.phase = Phase::Exited;
+
+        self.emit(Effect::Woken(id.clone(), Err(refusal)));
+        self.submit(id, operation);
+    }
+
     fn on_row(&mut self, id: &ChildId, loaded: LoadedRow) {
+        if loaded.is_closed {
+            let reason = "a restore of its kind has not finished; see `pogo status`";
+            return self.abandon_load(id, Refusal::Waiting(reason.to_owned()));
+        }
         if loaded.held_for.is_some() {
             let reason = "its previous instance is finishing a handler on another member";
             return self.abandon_load(id, Refusal::Waiting(reason.to_owned()));
@@ -88,8 +111,23 @@ impl Host {
         }
 
         slot.row = row;
+        match slot.row.notes.pause {
+            Some(Pause::Requested) => {
+                self.refuse_and_store(id, Refusal::Paused, Operation::ConfirmPause);
+            }
+            Some(Pause::Confirmed) => self.abandon_load(id, Refusal::Paused),
+            None => {
+                let checkpoint = loaded.contents.map(|it| it.value).filter(|it| !it.is_empty());
+                self.start_or_try(id, checkpoint);
+            }
+        }
+    }
+
+    pub(super) fn start_run(&mut self, id: &ChildId, inherited: Option<Bytes>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
         slot.phase = Phase::Running;
         slot.started = self.now.mono;
+        let alarm = slot.row.notes.alarm;
 
         let args = Args::from_value(&Value::Null);
         let start = StartChild {
@@ -97,10 +135,10 @@ impl Host {
             run: slot.run,
             spec: Arc::new(ChildSpec::of_kind(id.clone(), slot.kind.clone(), args)),
             attempt: 1,
-            inherited: loaded.contents.map(|it| it.value),
+            inherited,
             token: None,
         };
-        self.emit(Effect::Start(start, row.notes.alarm));
+        self.emit(Effect::Start(start, alarm));
         self.arm_alarm(id);
         self.emit(Effect::Woken(id.clone(), Ok(())));
 

@@ -65,6 +65,8 @@ pub(crate) enum Refusal {
     Waiting(String),
     /// The previous run has just failed.
     Failing(String),
+    Paused,
+    Quarantined,
 }
 
 /// An effect for the driver to execute, in order.

@@ -1,4 +1,4 @@
-//! The host: a pure state machine beside the node, which runs the entities of sharded kinds (R44 to R46).
+//! The host: a pure state machine beside the node, which runs the entities of sharded kinds (R44 to R47).
 //!
 //! Towards the node, the host acts as the runs of the shards. Towards the runs of entities, it acts as the node. The rules are in
 //! `design/algorithm/shards.md`.
@@ -11,6 +11,7 @@
 //! | [`runs`] | Handles the inputs of a run, its alarm and its exit |
 //! | [`commits`] | Writes and confirms rows, in batches |
 //! | [`due`] | Wakes the rows that must run without a request |
+//! | [`trials`] | Finds and quarantines an entity that kills its process |
 
 mod admission;
 mod commits;
@@ -19,10 +20,11 @@ mod eviction;
 mod lane;
 mod loads;
 mod messages;
-mod row;
+pub(crate) mod row;
 mod runs;
 mod shards;
 mod slot;
+pub(crate) mod trials;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -38,6 +40,7 @@ use self::{
     row::Row,
     shards::Shard,
     slot::Slot,
+    trials::Trials,
 };
 pub(crate) use self::{
     lane::Lane,
@@ -97,6 +100,7 @@ enum Timer {
     Review(ChildId),
     Hold(ChildId),
     Restart(ChildId),
+    Trial(ChildId),
     Stragglers(RunId),
     ShardExit(RunId),
 }
@@ -117,6 +121,7 @@ pub(crate) struct Host {
     longest_grace: Duration,
     admission: Admission,
     candidates: Candidates,
+    trials: Trials,
     loads: Batches<(ChildId, RunId)>,
     writes: Batches<ChildId, (ChildId, Row)>,
     confirmations: Batches<ChildId, (ChildId, Row)>,
@@ -149,6 +154,7 @@ impl Host {
             longest_grace: Duration::ZERO,
             admission: Admission::default(),
             candidates: Candidates::default(),
+            trials: Trials::default(),
             loads: Batches::new(),
             writes: Batches::new(),
             confirmations: Batches::new(),
@@ -207,6 +213,7 @@ impl Host {
                 Timer::Review(id) => self.review(&id),
                 Timer::Hold(id) => self.renew_hold(&id),
                 Timer::Restart(id) => self.admission.allow_restart(&id),
+                Timer::Trial(id) => self.review_trial(&id),
                 Timer::Stragglers(shard) => self.mark_stragglers(shard),
                 Timer::ShardExit(shard) => self.release_all(shard),
             }

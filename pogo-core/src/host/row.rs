@@ -12,7 +12,12 @@ use crate::{
 };
 
 /// The flag of a row whose latest run has failed.
-const FAILING: u16 = 1;
+pub(crate) const FAILING: u16 = 1;
+pub(crate) const PAUSED: u16 = 2;
+pub(crate) const QUARANTINED: u16 = 4;
+/// The flag of a row that only retains a replaced state.
+pub(crate) const FORK: u16 = 8;
+
 /// The due time of a row with an outbox. It precedes every alarm.
 pub(super) const AT_ONCE: WallTime = WallTime::from_millis(0);
 /// When a vacant row is woken, in case its own run has not deleted it.
@@ -32,24 +37,66 @@ pub enum Workload {
     Cleanup,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Pause {
+    /// The row is due, so that its host stops any run and confirms the pause.
+    Requested,
+    Confirmed,
+}
+
 /// The host's data in a row. It is stored as JSON, unless the due time is just the alarm.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Notes {
-    pub(super) alarm: Option<WallTime>,
-    pub(super) workload: Workload,
+pub(crate) struct Notes {
+    pub(crate) alarm: Option<WallTime>,
+    pub(crate) workload: Workload,
     /// The number of successive runs that have failed.
-    pub(super) failures: u8,
+    pub(crate) failures: u8,
+    /// The error of the latest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pause: Option<Pause>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) quarantined_until: Option<WallTime>,
 }
 
 impl Notes {
-    fn due(self, now: WallTime) -> Option<WallTime> {
+    pub(crate) fn read(status: RowStatus, stored: &[u8]) -> Self {
+        let stored = Some(stored).filter(|it| !it.is_empty());
+        stored
+            .and_then(|it| serde_json::from_slice(it).ok())
+            .unwrap_or_else(|| Self { alarm: status.due, ..Self::default() })
+    }
+
+    /// Returns the one flag that describes the row best.
+    const fn flag(&self) -> u16 {
+        if self.pause.is_some() {
+            PAUSED
+        } else if self.quarantined_until.is_some() {
+            QUARANTINED
+        } else if self.failures > 0 {
+            FAILING
+        } else {
+            0
+        }
+    }
+
+    fn due(&self, now: WallTime) -> Option<WallTime> {
+        match self.pause {
+            Some(Pause::Requested) => return Some(now),
+            Some(Pause::Confirmed) => return None,
+            None => {}
+        }
+
         let due = match self.workload {
             Workload::None => self.alarm?,
             Workload::Cleanup if is_mutated("vacant row is never due") => self.alarm?,
             Workload::Outbox => AT_ONCE,
             Workload::Cleanup => self.alarm.unwrap_or_else(|| after(now, CLEANUP_DELAY)),
         };
+        let due = due.max(self.quarantined_until.unwrap_or(AT_ONCE));
         if self.failures == 0 {
             return Some(due);
         }
@@ -58,25 +105,30 @@ impl Notes {
         Some(due.max(after(now, delay.min(LONGEST_POSTPONEMENT))))
     }
 
-    fn encode(self) -> Bytes {
-        if self == (Self { alarm: self.alarm, ..Self::default() }) {
+    fn encode(&self) -> Bytes {
+        if *self == (Self { alarm: self.alarm, ..Self::default() }) {
             return Bytes::new();
         }
-        serde_json::to_vec(&self).unwrap_or_default().into()
+        serde_json::to_vec(self).unwrap_or_default().into()
     }
 }
 
 /// A row without its value.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Row {
-    pub(super) expected: Expected,
-    pub(super) status: RowStatus,
-    pub(super) notes: Notes,
-    /// The size of the value, or `None` if the row is missing or a tombstone.
+#[derive(Debug, Clone)]
+pub(crate) struct Row {
+    pub(crate) expected: Expected,
+    pub(crate) status: RowStatus,
+    pub(crate) notes: Notes,
+    /// The size of the value, or `None` if the row is missing or a tombstone. An empty value is no checkpoint.
     pub(super) bytes: Option<usize>,
 }
 
 impl Row {
+    /// Returns a new row, which replaces the missing one or the tombstone `expected`.
+    pub(crate) fn new(expected: Expected, notes: Notes) -> Self {
+        Self { notes, ..Self::absent(expected) }
+    }
+
     pub(super) fn unloaded() -> Self {
         Self::absent(Expected::Missing(RowEpoch::default()))
     }
@@ -85,7 +137,7 @@ impl Row {
         Self { expected, status: RowStatus::default(), notes: Notes::default(), bytes: None }
     }
 
-    pub(super) fn of(loaded: &LoadedRow) -> Self {
+    pub(crate) fn of(loaded: &LoadedRow) -> Self {
         if matches!(loaded.expected, Expected::Missing(_))
             && is_mutated("insert ignores the horizon")
         {
@@ -93,10 +145,7 @@ impl Row {
         }
         let Some(contents) = &loaded.contents else { return Self::absent(loaded.expected) };
 
-        let stored = Some(&contents.notes).filter(|it| !it.is_empty());
-        let notes = stored
-            .and_then(|it| serde_json::from_slice(it).ok())
-            .unwrap_or_else(|| Notes { alarm: loaded.status.due, ..Notes::default() });
+        let notes = Notes::read(loaded.status, &contents.notes);
         let bytes = Some(contents.value.len());
         Self { expected: loaded.expected, status: loaded.status, notes, bytes }
     }
@@ -110,25 +159,28 @@ impl Row {
         self.notes.workload == Workload::Cleanup && self.notes.alarm.is_none()
     }
 
+    pub(crate) fn has_same_notes(&self, other: &Self) -> bool {
+        self.notes == other.notes && self.status.strikes == other.status.strikes
+    }
+
+    /// Removes everything that the host knows about the entity, so that the row only waits for its deletion.
+    pub(crate) fn clear(&mut self) {
+        self.notes = Notes { workload: Workload::Cleanup, ..Notes::default() };
+        self.status.strikes = 0;
+    }
+
     pub(super) fn is_due(&self, now: WallTime) -> bool {
         self.status.due.is_some_and(|it| it <= now)
     }
 
-    /// Returns a write, and the row after it. Without a `value`, the stored one stays.
-    pub(super) fn write(
-        &self,
-        tag: Tag,
-        notes: Notes,
-        value: Option<Bytes>,
-        now: WallTime,
-    ) -> (RowChange, Self) {
-        let failing = if notes.failures > 0 { FAILING } else { 0 };
-        let flags = (self.status.flags & !FAILING) | failing;
-        let status = RowStatus { due: notes.due(now), flags, ..self.status };
+    /// Returns the write of this row's notes and strikes, and the row after it. Without a `value`, the stored one stays.
+    pub(crate) fn write(self, tag: Tag, value: Option<Bytes>, now: WallTime) -> (RowChange, Self) {
+        let Self { notes, status, bytes, .. } = self;
+        let status = RowStatus { due: notes.due(now), flags: notes.flag(), ..status };
+        let bytes = value.as_ref().map(Bytes::len).or(bytes).unwrap_or_default();
 
-        let bytes = value.as_ref().map(Bytes::len).or(self.bytes);
-        let row = Self { expected: Expected::Tag(tag), status, notes, bytes };
-        (RowChange::Write { tag, status, value, notes: notes.encode() }, row)
+        let change = RowChange::Write { tag, status, value, notes: notes.encode() };
+        (change, Self { expected: Expected::Tag(tag), status, notes, bytes: Some(bytes) })
     }
 
     /// Returns the write of a tombstone, and the row after it.
@@ -137,11 +189,11 @@ impl Row {
     }
 }
 
-pub(super) fn after(time: WallTime, delay: Duration) -> WallTime {
+pub(crate) fn after(time: WallTime, delay: Duration) -> WallTime {
     let millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
     WallTime::from_millis(time.as_millis().saturating_add(millis))
 }
 
-pub(super) const fn time_until(time: WallTime, now: WallTime) -> Duration {
+pub(crate) const fn time_until(time: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(time.as_millis().saturating_sub(now.as_millis()))
 }

@@ -55,6 +55,7 @@ impl Host {
             Input::ChildSuspends { child, .. } => {
                 self.stop(&child, StopReason::Idle, Shutdown::Grace(HANDLER_GRACE));
             }
+            Input::ChildRequests { child, are_open: false, .. } => self.acquit(&child),
             Input::ChildStuck { child, .. } => self.on_stuck(&child),
             Input::ChildExited { child, end, .. } => self.on_exit(&child, &end),
             _ => {}
@@ -68,8 +69,9 @@ impl Host {
         }
 
         if slot.row.notes.failures > 0 {
-            self.submit(id, Operation::SetFailures(0));
+            self.submit(id, Operation::SetFailures(0, None));
         }
+        self.time_trial(id);
     }
 
     pub(super) fn on_workload(&mut self, id: &ChildId, workload: Workload) {
@@ -185,6 +187,12 @@ impl Host {
         let Some(slot) = self.slots.get_mut(id) else { return };
         match slot.phase {
             Phase::Loading => self.abandon_load(id, Refusal::NotHere),
+            // The strike may be in flight, so the slot must stay.
+            Phase::Striking => {
+                slot.phase = Phase::Exited;
+                self.emit(Effect::Woken(id.clone(), Err(Refusal::NotHere)));
+                self.acquit(id);
+            }
             Phase::Running | Phase::Stopping => {
                 slot.phase = Phase::Stopping;
                 self.candidates.remove(slot);
@@ -210,18 +218,28 @@ impl Host {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let has_failed = slot.phase == Phase::Running && end.reason != ExitReason::Normal;
         let is_held = slot.holds_until.take().is_some();
-        let row = slot.row;
+        let row = slot.row.clone();
 
         slot.phase = Phase::Exited;
         // The first operation may be in flight.
-        slot.operations.truncate(1);
+        let unsent = slot.operations.split_off(slot.operations.len().min(1));
         self.candidates.remove(slot);
+
+        // However the run has ended, it has not killed its process.
+        self.acquit(id);
+        if unsent.iter().any(|it| matches!(it, Operation::Acquit)) {
+            self.submit(id, Operation::Acquit);
+        }
 
         if has_failed {
             self.emit(Effect::Failed(id.clone(), end.reason.to_string()));
             self.delay_restart(id, end.reason.to_string());
             if row.exists() && (row.notes.failures == 0 || row.is_due(self.now.wall)) {
-                self.submit(id, Operation::SetFailures(row.notes.failures.saturating_add(1)));
+                let error = Some(end.reason.to_string().into());
+                self.submit(
+                    id,
+                    Operation::SetFailures(row.notes.failures.saturating_add(1), error),
+                );
             }
         } else if end.finished && row.exists() {
             self.submit(id, Operation::Delete);
@@ -246,9 +264,10 @@ impl Host {
     pub(super) fn remove(&mut self, id: &ChildId) {
         self.leave_shard(id);
         self.forget_straggler(id);
+        self.trials.end(id);
         let Some(slot) = self.slots.remove(id) else { return };
 
-        for timer in [Timer::Alarm, Timer::Review, Timer::Hold] {
+        for timer in [Timer::Alarm, Timer::Review, Timer::Hold, Timer::Trial] {
             self.timers.disarm(timer(id.clone()));
         }
         if let Some(kind) = self.kinds.get_mut(&slot.kind) {

@@ -10,6 +10,7 @@ use super::{
     Effect, Host, Timer,
     runs::HANDLER_GRACE,
     slot::{Operation, Phase},
+    trials::SUSPICION,
 };
 use crate::{
     id::{ChildId, Kind, RunId},
@@ -19,6 +20,7 @@ use crate::{
     },
     shard::ShardArgs,
     spec::{ChildSpec, Shutdown},
+    time::Timestamp,
 };
 
 /// How long a stopping shard waits for its entities before it marks their rows.
@@ -36,6 +38,8 @@ pub(super) struct Shard {
     kind: Kind,
     index: u16,
     is_stopping: bool,
+    /// Until then, each wake begins a trial.
+    pub(super) suspected_until: Timestamp,
     pub(super) entities: BTreeSet<ChildId>,
     /// The entities that hold or await a busy guard, with the numbers of their requests.
     guards: BTreeMap<ChildId, u64>,
@@ -71,6 +75,11 @@ impl Host {
             Output::StopChild { run, reason, shutdown, .. } => {
                 self.stop_shard(run, &reason, shutdown);
             }
+            Output::ShardSuspected { run, .. } => {
+                if let Some(shard) = self.shards.get_mut(&run) {
+                    shard.suspected_until = self.now.mono + SUSPICION;
+                }
+            }
             Output::BusyGranted { run, number, .. } => self.on_guard_granted(run, number),
             // A slow handler becomes a straggler, so that its neighbours need not wait for it.
             Output::AwaitRequests { child, number, .. } => {
@@ -99,6 +108,7 @@ impl Host {
             kind: name,
             index: args.shard,
             is_stopping: false,
+            suspected_until: Timestamp::ZERO,
             entities: BTreeSet::new(),
             guards: BTreeMap::new(),
             guard_request: 0,

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::{
     Cause, Lane, Wake, Workload,
     eviction::Position,
-    row::{Notes, Row},
+    row::{Pause, Row},
+    trials,
 };
 use crate::{
     id::{ChildId, Kind, RunId},
@@ -19,11 +20,13 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Loading,
+    /// The run starts once the strike is stored.
+    Striking,
     Running,
     Stopping,
     /// The run has been aborted, and blocks its thread.
     Stuck,
-    /// The run has exited, and a commit is still pending.
+    /// The run has exited or will never start, and a commit is still pending.
     Exited,
 }
 
@@ -44,13 +47,52 @@ pub(super) enum Operation {
     Confirm(Option<u64>),
     /// Makes the loads of other members wait for this long.
     Hold(Duration),
-    SetFailures(u8),
+    /// Stores the number of failed runs, and the latest error.
+    SetFailures(u8, Option<Box<str>>),
+    ConfirmPause,
+    /// Begins a trial. The run then inherits this checkpoint.
+    Strike(Option<Bytes>),
+    Acquit,
+    Quarantine,
     Delete,
 }
 
 impl Operation {
     pub(super) const fn lane(&self) -> Lane {
         if matches!(self, Self::Confirm(_)) { Lane::Confirmations } else { Lane::Writes }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other operations keep the mark")]
+    const fn hold(&self) -> Option<Duration> {
+        match self {
+            Self::Hold(time) => Some(*time),
+            Self::Strike(_) => Some(trials::HOLD),
+            Self::Acquit => Some(Duration::ZERO),
+            _ => None,
+        }
+    }
+
+    /// Returns `row` with the notes and the strikes that this operation stores.
+    fn applied_to(&self, mut row: Row, now: WallTime) -> Row {
+        let notes = &mut row.notes;
+        match self {
+            Self::Checkpoint { alarm, workload, .. } => {
+                notes.alarm = alarm.map_or(notes.alarm, |it| it.due_time(now));
+                notes.workload = *workload;
+                (notes.failures, notes.error) = (0, None);
+            }
+            Self::Alarm { change, .. } => notes.alarm = change.due_time(now),
+            Self::SetFailures(count, error) => {
+                notes.failures = *count;
+                notes.error.clone_from(error);
+            }
+            Self::ConfirmPause => notes.pause = Some(Pause::Confirmed),
+            Self::Strike(_) => trials::strike(&mut row),
+            Self::Acquit => row.status.strikes = 0,
+            Self::Quarantine => trials::quarantine(&mut row, now),
+            Self::Confirm(_) | Self::Hold(_) | Self::Delete => {}
+        }
+        row
     }
 }
 
@@ -116,29 +158,29 @@ impl Slot {
 
     /// Returns the commit of the first operation, and the row after it.
     pub(super) fn commit(&self, id: ChildId, tag: Tag, now: WallTime) -> Option<(RowCommit, Row)> {
-        let Row { notes, expected, .. } = self.row;
         let operation = self.operations.front()?;
+        let expected = self.row.expected;
 
         let (change, row) = match operation {
-            Operation::Checkpoint { state, alarm, workload, .. } => {
-                let alarm = alarm.map_or(notes.alarm, |it| it.due_time(now));
-                let notes = Notes { alarm, workload: *workload, failures: 0 };
-                self.row.write(tag, notes, Some(state.clone()), now)
-            }
-            Operation::Alarm { change, .. } => {
-                self.row.write(tag, Notes { alarm: change.due_time(now), ..notes }, None, now)
-            }
-            Operation::SetFailures(failures) => {
-                self.row.write(tag, Notes { failures: *failures, ..notes }, None, now)
-            }
             // A missing row cannot carry the mark.
             Operation::Hold(_) if matches!(expected, Expected::Missing(_)) => Row::tombstone(tag),
-            Operation::Confirm(_) | Operation::Hold(_) => (RowChange::Confirm, self.row),
+            Operation::Confirm(_) | Operation::Hold(_) => (RowChange::Confirm, self.row.clone()),
             Operation::Delete => Row::tombstone(tag),
+            Operation::Checkpoint { state, .. } => {
+                operation.applied_to(self.row.clone(), now).write(tag, Some(state.clone()), now)
+            }
+            Operation::Alarm { .. }
+            | Operation::SetFailures(..)
+            | Operation::ConfirmPause
+            | Operation::Strike(_)
+            | Operation::Acquit
+            | Operation::Quarantine => {
+                operation.applied_to(self.row.clone(), now).write(tag, None, now)
+            }
         };
 
-        let hold = if let Operation::Hold(time) = operation { Some(*time) } else { None };
         let kind = self.kind.clone();
+        let hold = operation.hold();
         Some((RowCommit { id, kind, shard: self.shard, expected, change, hold }, row))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{any::Any, fmt, panic::RefUnwindSafe, sync::Arc};
 
+use super::rows::{Contents, Home, RowHead};
 use crate::record::{Key, Record};
 
 /// A part of a dump. Applied in order, the pages of a dump yield the records as of one instant.
@@ -12,12 +13,18 @@ pub struct DumpPage {
     pub records: Vec<(Key, Option<Record>)>,
     /// The position of the next page, or `None` if this one is the last.
     pub next: Option<DumpCursor>,
+    /// Sharded kinds. The pages of a dump have all of them.
+    #[doc(hidden)]
+    pub homes: Vec<Home>,
+    /// Rows, without tombstones. All pages together have each one once, in the order of their ids.
+    #[doc(hidden)]
+    pub rows: Vec<(RowHead, Contents)>,
 }
 
 impl DumpPage {
     /// Creates a page that is followed by the one at `next`, if there is one.
     pub const fn new(records: Vec<(Key, Option<Record>)>, next: Option<DumpCursor>) -> Self {
-        Self { records, next }
+        Self { records, next, homes: Vec::new(), rows: Vec::new() }
     }
 
     /// Creates the only page of a dump.

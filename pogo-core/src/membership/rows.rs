@@ -22,6 +22,9 @@ pub const EPOCH_LENGTH: Duration = Duration::from_secs(300);
 /// A response ends with the row with which its values and notes reach this size, in bytes.
 pub const RESPONSE_BYTES: usize = 4 << 20;
 
+/// A [`Census`] stops counting at this number, so that its cost does not depend on the number of rows.
+pub const COUNT_LIMIT: u32 = 10_000;
+
 /// A session's access to the rows of its scope.
 #[async_trait]
 pub trait Rows: Debug + Send + Sync + 'static {
@@ -53,15 +56,29 @@ pub enum RowRequest {
         /// Whether to wait until no failover can undo the result. The store always waits if a row is missing.
         confirm: bool,
     },
-    /// Applies each commit whose row is as expected, and returns [`RowResponse::Committed`] once no failover can undo the
-    /// result. The ids must be distinct.
+    /// Gives the first row this tag, unless it is missing or a tombstone, and then loads all rows.
+    ///
+    /// That fences the row's run, so that an operator's commit need not win a race against a busy entity.
+    Seize(Vec<ChildId>, Tag),
+    /// Applies each commit whose row is as expected and whose kind is open. Returns [`RowResponse::Committed`] once no
+    /// failover can undo the result. The ids must be distinct.
     Commit(Vec<RowCommit>),
+    /// Like `Commit`, but also writes the rows of closed kinds.
+    Import(Vec<RowCommit>),
+    /// Closes these kinds and opens all others, atomically. Returns [`RowResponse::Done`].
+    Close(Vec<Kind>),
     /// Finds rows by their due time, and returns [`RowResponse::Due`].
     Due(Vec<DueQuery>),
     /// Lists rows in the order of their ids, and returns [`RowResponse::Page`] once no failover can undo the result.
     Page(PageQuery),
-    /// Advances the epoch and purges all tombstones now, ahead of the store's own schedule. Returns [`RowResponse::Purged`].
+    /// Counts the rows of each kind, and returns [`RowResponse::Census`]. Rows that were due before this time are overdue.
+    Census(WallTime),
+    /// Advances the epoch and purges all tombstones now, ahead of the store's own schedule. Returns [`RowResponse::Done`].
     Purge,
+    /// Removes some rows of a kind without tombstones, and returns [`RowResponse::Erased`]. No member may run the kind.
+    Erase(Kind),
+    /// Removes the home of a kind, unless it has rows. Returns [`RowResponse::Homes`].
+    RemoveHome(Kind),
 }
 
 /// The response to a [`RowRequest`].
@@ -82,8 +99,27 @@ pub enum RowResponse {
     Due(Vec<Vec<RowHead>>),
     /// A page without tombstones. It can be shorter than its limit, so only an empty one ends a listing.
     Page(Vec<(RowHead, Contents)>),
-    /// The tombstones are gone.
-    Purged,
+    /// One item for each sharded kind, in order.
+    Census(Vec<Census>),
+    /// The number of rows that were removed. Zero means that none is left.
+    Erased(u64),
+    /// The request has taken effect.
+    Done,
+}
+
+/// The number of rows of one kind. It is not confirmed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Census {
+    /// The kind and its number of shards.
+    pub home: Home,
+    /// Whether the kind is [closed](RowRequest::Close).
+    pub is_closed: bool,
+    /// The rows that have a value and whose id starts with `KIND/`. From [`COUNT_LIMIT`] on, this is an estimate.
+    pub rows: u64,
+    /// The number of rows with each combination of flags, among the first [`COUNT_LIMIT`] flagged ones.
+    pub flagged: Vec<(u16, u64)>,
+    /// The overdue rows without flags, up to [`COUNT_LIMIT`]. A due time of zero does not count.
+    pub overdue: u64,
 }
 
 /// A kind whose entities are rows.
@@ -119,7 +155,7 @@ pub struct RowStatus {
     pub due: Option<WallTime>,
     /// Bits that the host defines. Rows with any flag are indexed, so most rows should have none.
     pub flags: u16,
-    /// The number of member crashes that are attributed to the entity.
+    /// The number of successive trials that the entity has begun and not survived.
     pub strikes: u8,
 }
 
@@ -161,6 +197,8 @@ pub struct LoadedRow {
     pub contents: Option<Contents>,
     /// The remaining time of a [`RowCommit::hold`], if its session is another one and has not ended.
     pub held_for: Option<Duration>,
+    /// Whether the row's kind is [closed](RowRequest::Close).
+    pub is_closed: bool,
 }
 
 /// A compare-and-set of one row.

@@ -49,7 +49,7 @@ impl Hub {
             MembershipRequest::Dump(_, quorum) => {
                 quorum.map_or(Ok(()), |size| self.check_quorum(session, size))?;
                 let records = self.sides.snapshot(self.open_session(session)?.side);
-                Ok(Answer::Dump(DumpPage::whole(records)))
+                Ok(Answer::Dump(self.rows.complete_dump(DumpPage::whole(records))))
             }
             MembershipRequest::Acquire(keys) => self.acquire(session, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),

@@ -11,9 +11,12 @@ use bytes::Bytes;
 use super::SessionId;
 use crate::{
     id::{ChildId, Kind},
-    membership::rows::{
-        Contents, DueQuery, EPOCH_LENGTH, Expected, Home, LoadedRow, PageQuery, RESPONSE_BYTES,
-        RowChange, RowCommit, RowEpoch, RowHead, RowStatus, Tag,
+    membership::{
+        DumpPage,
+        rows::{
+            COUNT_LIMIT, Census, Contents, DueQuery, EPOCH_LENGTH, Expected, Home, LoadedRow,
+            PageQuery, RESPONSE_BYTES, RowChange, RowCommit, RowEpoch, RowHead, RowStatus, Tag,
+        },
     },
     time::{Timestamp, WallTime},
 };
@@ -39,6 +42,7 @@ impl Row {
 #[derive(Debug, Clone, Default)]
 pub struct RowTable {
     homes: BTreeMap<Kind, NonZeroU16>,
+    pub(super) closed: Vec<Kind>,
     rows: BTreeMap<ChildId, Row>,
     due: BTreeMap<Kind, BTreeSet<(WallTime, ChildId)>>,
     tombstones: BTreeMap<ChildId, RowEpoch>,
@@ -81,9 +85,17 @@ impl RowTable {
                 status: row.map(|it| it.status).unwrap_or_default(),
                 contents: row.and_then(|it| it.contents.clone()),
                 held_for: hold.map(|(_, until)| until.since(now)),
+                is_closed: self.closed.iter().any(|kind| belongs_to(id, kind)),
             }
         });
         fill_response(rows, |it| it.contents.as_ref().map_or(0, Contents::size))
+    }
+
+    /// Replaces the tag of a row that is not a tombstone.
+    pub(super) fn retag(&mut self, id: &ChildId, tag: Tag) {
+        if let Some(row) = self.rows.get_mut(id).filter(|it| it.contents.is_some()) {
+            row.tag = tag;
+        }
     }
 
     /// Applies `commit` if its precondition holds, and returns whether it did.
@@ -190,6 +202,64 @@ impl RowTable {
         fill_response(rows.take(query.limit as usize), |(_, contents)| contents.size())
     }
 
+    pub(super) fn census(&self, overdue_before: WallTime) -> Vec<Census> {
+        let limit = COUNT_LIMIT as usize;
+        let count = |home: Home| {
+            let rows = || self.rows.iter().filter(|(_, row)| row.kind == home.kind);
+            let has_value =
+                |row: &Row| row.contents.as_ref().is_some_and(|it| !it.value.is_empty());
+            let entities = rows().filter(|(id, row)| belongs_to(id, &home.kind) && has_value(row));
+
+            let mut flagged = BTreeMap::new();
+            for (_, row) in rows().filter(|(_, row)| row.status.flags != 0).take(limit) {
+                *flagged.entry(row.status.flags).or_default() += 1;
+            }
+
+            let is_late = |due: WallTime| due.as_millis() > 0 && due < overdue_before;
+            let overdue = rows()
+                .filter(|(_, row)| row.status.flags == 0 && row.status.due.is_some_and(is_late));
+
+            Census {
+                is_closed: self.closed.contains(&home.kind),
+                rows: entities.count() as u64,
+                flagged: flagged.into_iter().collect(),
+                overdue: overdue.take(limit).count() as u64,
+                home,
+            }
+        };
+        self.homes().into_iter().map(count).collect()
+    }
+
+    pub(super) fn homes(&self) -> Vec<Home> {
+        self.homes.iter().map(|(kind, &shards)| Home { kind: kind.clone(), shards }).collect()
+    }
+
+    /// Adds the homes and the rows to the only page of a dump.
+    pub fn complete_dump(&self, mut page: DumpPage) -> DumpPage {
+        let rows = self.rows.iter();
+        page.rows =
+            rows.filter_map(|(id, row)| Some((row.head(id), row.contents.clone()?))).collect();
+        page.homes = self.homes();
+        page
+    }
+
+    /// Removes all rows of `kind`, and returns their number.
+    pub(super) fn erase(&mut self, kind: &Kind) -> u64 {
+        let before = self.rows.len();
+        self.rows.retain(|_, row| row.kind != *kind);
+        self.tombstones.retain(|id, _| self.rows.contains_key(id));
+        self.due.remove(kind);
+
+        (before - self.rows.len()) as u64
+    }
+
+    pub(super) fn remove_home(&mut self, kind: &Kind) {
+        if self.rows.values().all(|row| row.kind != *kind) {
+            self.homes.remove(kind);
+            self.closed.retain(|it| it != kind);
+        }
+    }
+
     /// Ends the epoch if its time is over, and purges the tombstones of earlier ones.
     pub(super) fn maintain(&mut self, now: Timestamp) {
         if now.since(self.epoch_began) >= EPOCH_LENGTH {
@@ -214,6 +284,10 @@ impl RowTable {
             is_current
         });
     }
+}
+
+fn belongs_to(id: &ChildId, kind: &Kind) -> bool {
+    id.as_str().split_once('/').is_some_and(|(prefix, _)| prefix == kind.as_str())
 }
 
 /// Collects rows until they have reached [`RESPONSE_BYTES`].

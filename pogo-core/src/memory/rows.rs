@@ -8,7 +8,7 @@ use crate::{
     id::Kind,
     membership::{
         MembershipError,
-        rows::{RowRequest, RowResponse},
+        rows::{RowCommit, RowRequest, RowResponse},
     },
     record::{Key, Record, Stage},
     time::Now,
@@ -51,17 +51,39 @@ impl RowTable {
         self.maintain(now.mono);
         let session = SessionId(session);
 
+        let is_peer = |other: SessionId| other != session && is_open(other.0);
         match request {
             RowRequest::Homes(wishes) => {
                 RowResponse::Homes(self.add_homes(wishes, |it| has_live_children(&records(), it)))
             }
             RowRequest::Load { ids, .. } => {
-                let is_peer = |other: SessionId| other != session && is_open(other.0);
+                RowResponse::Loaded { rows: self.load(now.mono, ids, is_peer), now: now.wall }
+            }
+            RowRequest::Seize(ids, tag) => {
+                if let Some(first) = ids.first() {
+                    self.retag(first, *tag);
+                }
                 RowResponse::Loaded { rows: self.load(now.mono, ids, is_peer), now: now.wall }
             }
             RowRequest::Commit(batch) => {
+                let commit = |it: &RowCommit| {
+                    !self.closed.contains(&it.kind) && self.commit(now.mono, session, it)
+                };
+                RowResponse::Committed(batch.iter().map(commit).collect())
+            }
+            RowRequest::Import(batch) => {
                 let outcomes = batch.iter().map(|it| self.commit(now.mono, session, it));
                 RowResponse::Committed(outcomes.collect())
+            }
+            RowRequest::Close(kinds) => {
+                self.closed.clone_from(kinds);
+                RowResponse::Done
+            }
+            RowRequest::Census(overdue_before) => RowResponse::Census(self.census(*overdue_before)),
+            RowRequest::Erase(kind) => RowResponse::Erased(self.erase(kind)),
+            RowRequest::RemoveHome(kind) => {
+                self.remove_home(kind);
+                RowResponse::Homes(self.homes())
             }
             RowRequest::Due(queries) => {
                 RowResponse::Due(queries.iter().map(|it| self.due(it)).collect())
@@ -70,7 +92,7 @@ impl RowTable {
             RowRequest::Purge => {
                 self.advance_epoch(now.mono);
                 self.purge();
-                RowResponse::Purged
+                RowResponse::Done
             }
         }
     }

@@ -91,6 +91,7 @@ pub use self::{
     metrics::{CallMetrics, Metrics, histogram::Histogram},
     operations::{
         apply::{ApplyError, ApplyOptions, ApplyReport},
+        rows::{census::ShardedKind, retirement::RetireError},
         snapshot::{
             SnapshotError,
             file::SnapshotFile,

@@ -56,13 +56,20 @@ pub(crate) fn cluster(
     sim
 }
 
+/// Waits until the run of an edited row has been aborted. Until then, the outcome of a repeated write can be unknown.
+pub(crate) fn await_edit(sim: &mut SimCluster) {
+    if IN_ROWS.get() {
+        sim.run_for(SECOND * 3 / 2).unwrap();
+    }
+}
+
 /// Returns the members that have a run of the entity.
 pub(crate) fn runners(sim: &SimCluster, id: &ChildId) -> Vec<String> {
     let members = sim.members().into_iter().map(|it| it.to_string());
     members.filter(|it| sharding::is_running(&sim.supervisor(it).unwrap(), id)).collect()
 }
 
-/// Looks an entity up. A row has the health of its shard.
+/// Looks an entity up. A row that is idle or running gets its status from the members, and the health of its shard.
 pub(crate) fn lookup(
     sim: &mut SimCluster,
     member: Supervisor<()>,
@@ -73,16 +80,22 @@ pub(crate) fn lookup(
     let id = id.clone();
 
     let lookup = async move {
-        let mut child = member.lookup(&placed).await.unwrap()?;
-        if placed != id {
-            let prefix = format!("{id:?}: ");
-            child.unhealthy = child.unhealthy.map(|it| it.trim_start_matches(&prefix).to_owned());
-            if child.unhealthy.is_none() {
-                member.stored_state(&id).await.unwrap()?;
-            }
-            child.status = if is_idle { Status::Idle } else { Status::Running };
+        let child = sharding::lookup(&member, &id).await.unwrap();
+        let is_stopped =
+            |it: &ChildInfo| matches!(it.status, Status::Paused | Status::Quarantined { .. });
+        if placed == id || child.as_ref().is_some_and(is_stopped) {
+            return child;
         }
-        Some(child)
+
+        let mut shard = member.lookup(&placed).await.unwrap()?;
+        let prefix = format!("{id:?}: ");
+        shard.unhealthy = shard.unhealthy.map(|it| it.trim_start_matches(&prefix).to_owned());
+        if shard.unhealthy.is_none() {
+            member.stored_state(&id).await.unwrap()?;
+        }
+        shard.status = if is_idle { Status::Idle } else { Status::Running };
+        shard.id = id;
+        Some(shard)
     };
     sim.block_on(lookup).unwrap()
 }

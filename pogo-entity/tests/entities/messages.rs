@@ -355,5 +355,6 @@ homes::also_in_rows!(
     full_inbox_refuses_messages_and_admits_confirmations,
     stopped_senders_block_only_large_results_and_make_the_receiver_unhealthy,
     message_that_always_panics_fails_and_unblocks_the_next,
+    paused_receiver_fills_only_its_own_share_of_the_outbox,
     full_entities_that_answer_each_other_do_not_deadlock,
 );

@@ -293,7 +293,10 @@ homes::also_in_rows!(
     dropping_a_hung_effect_lets_a_move_continue_and_disturbs_no_other_effect,
     effect_that_finishes_during_its_drop_is_either_dropped_or_handled,
     effect_continues_if_the_store_refuses_its_drop,
+    paused_entity_loses_the_effect_without_running,
     dropped_parked_result_is_returned_and_never_handled,
+    cancellation_waits_for_a_paused_receiver_and_spares_the_other_messages,
+    unconfirmed_results_are_dropped_only_once_their_sender_is_gone,
     message_that_is_cancelled_too_late_gets_its_true_result,
     dropped_row_makes_room_and_its_delayed_attempt_is_refused,
 );

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::{
     bank::{Act, Bank, transfer},
     fixture::{Account, Cluster, ID, MINUTE, SECOND, Then, id, not_applied},
+    homes,
 };
 
 const QUORUM: Exclusivity = Exclusivity::Quorum { size: NonZeroU32::new(2).unwrap() };
@@ -22,13 +23,13 @@ pub(crate) fn account(sum: u64) -> Value {
 }
 
 /// Returns the name of the fork that retains the old state.
-fn set(cluster: &mut Cluster, state: Value) -> Result<String, ChildStateError> {
+pub(crate) fn set(cluster: &mut Cluster, state: Value) -> Result<String, ChildStateError> {
     let member = cluster.member();
     let replaced = cluster.sim.block_on(async move { member.set_state(&id(), &state).await });
     Ok(replaced.unwrap()?.fork.unwrap())
 }
 
-fn retained_sum(cluster: &mut Cluster, fork: &str) -> u64 {
+pub(crate) fn retained_sum(cluster: &mut Cluster, fork: &str) -> u64 {
     let member = cluster.member();
     let state = cluster.sim.block_on(async move { member.child_state(&id()).await });
     let forks = state.unwrap().unwrap().forks;
@@ -230,6 +231,7 @@ fn keys_and_the_alarm_outlast_a_replacement_and_keys_outlast_its_undo() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.add_with("a", Then::SetAlarm(SECOND * 5)), Ok(1));
     let fork = set(&mut cluster, account(100)).unwrap();
+    homes::await_edit(&mut cluster.sim);
     assert_eq!(cluster.add_with("a", Then::SetAlarm(SECOND * 5)), Ok(1));
     assert_eq!(cluster.add_with("b", Then::Reply), Ok(101));
     assert_eq!(cluster.get().unwrap().alarms, 0);
@@ -238,6 +240,7 @@ fn keys_and_the_alarm_outlast_a_replacement_and_keys_outlast_its_undo() {
     let member = cluster.member();
     let undo = async move { member.choose_state(&id(), StateChoice::Fork(fork)).await };
     cluster.sim.block_on(undo).unwrap().unwrap();
+    homes::await_edit(&mut cluster.sim);
     assert_eq!(cluster.add_with("b", Then::Reply), Ok(101));
     cluster.run_for(SECOND);
     let state = cluster.get().unwrap();
@@ -303,3 +306,10 @@ fn invalid_state_is_refused_without_a_pause() {
     }
     assert_eq!(cluster.sum(), 1);
 }
+
+homes::also_in_rows!(
+    keys_and_the_alarm_outlast_a_replacement_and_keys_outlast_its_undo,
+    overwrite_neither_repeats_nor_loses_a_message,
+    deleted_entity_is_revived_before_and_after_its_child_has_finished,
+    invalid_state_is_refused_without_a_pause,
+);

@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::{
     bank::{Act, Bank, transfer, work},
     fixture::{MINUTE, SECOND},
+    homes,
 };
 
 /// More than two batches of a restore.
@@ -60,6 +61,8 @@ fn early_message_finds_its_receiver_paused_and_with_its_state() {
     let snapshot = save(&mut with_pending_transfers().sim);
     for backend in [BackendKind::Store, BackendKind::Gossip] {
         let mut bank = Bank::over(backend);
+        // Both simulations begin at the same time, but a restore comes after its save.
+        bank.run_for(MINUTE);
         let report = restore(&mut bank.sim, &snapshot, |_| ());
         assert_eq!((report.restored, report.pending_effects), (2 * COUNT, 0));
         bank.run_for(SECOND * 5);
@@ -68,7 +71,9 @@ fn early_message_finds_its_receiver_paused_and_with_its_state() {
             bank.resume(&format!("z{at}"));
         }
         bank.run_for(SECOND * 20);
-        assert!((0..COUNT).all(|at| bank.balance(&format!("z{at}")) == 107));
+        for at in 0..COUNT {
+            assert_eq!(bank.balance(&format!("z{at}")), 107, "{backend:?}");
+        }
     }
 }
 
@@ -348,3 +353,9 @@ fn restored_entity_gets_the_mode_of_the_target() {
     restore(&mut back, &after, |_| ());
     assert_eq!(modes(save(&mut back)), modes(snapshot));
 }
+
+homes::also_in_rows!(
+    early_message_finds_its_receiver_paused_and_with_its_state,
+    revived_sender_finds_its_revived_receiver,
+    pending_effect_is_counted_can_be_held_back_and_keeps_its_id,
+);

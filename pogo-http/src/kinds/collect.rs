@@ -23,7 +23,9 @@ use pogo_core::{
     runtime::{
         Supervisor,
         entity_metrics::{KindActivity, WINDOW},
+        internal::sharding,
     },
+    shard::shard_kind,
 };
 use serde::de::IgnoredAny;
 use tokio::{
@@ -105,10 +107,16 @@ async fn count_children(
     for kind in supervisor.entity_kinds().await? {
         kinds.entry(kind.to_string()).or_default().is_entity = true;
     }
-    for kind in supervisor.known_sharded_kinds() {
-        let summary = kinds.entry(kind.to_string()).or_default();
+    for sharded in supervisor.count_sharded().await? {
+        if let Ok(shards) = shard_kind(sharded.kind.as_str()) {
+            kinds.remove(shards.as_str());
+        }
+
+        let summary = kinds.entry(sharded.kind.to_string()).or_default();
         summary.is_entity = true;
-        summary.is_sharded = true;
+        summary.other = sharded.failing + sharded.quarantined + sharded.paused;
+        summary.unhealthy = sharded.failing + sharded.quarantined + sharded.overdue;
+        summary.sharded = Some(sharded);
     }
     Ok(kinds)
 }
@@ -119,9 +127,22 @@ fn may_run_entities(member: &MemberView, kinds: &BTreeMap<String, KindSummary>) 
     offered.any(|it| it.is_entity || member.pogo_version.is_none())
 }
 
+fn report(supervisor: &Supervisor<()>) -> Report {
+    let mut report = supervisor.entity_activity();
+    let (counts, limit) = sharding::places(supervisor);
+    let used = counts.values().sum();
+
+    for (kind, running) in counts {
+        let activity = report.entry(kind.to_string()).or_default();
+        activity.running_rows = running;
+        activity.places = Some((used, limit));
+    }
+    report
+}
+
 async fn query(supervisor: &Supervisor<()>, member: &MemberView) -> io::Result<Report> {
     if member.is_me {
-        return Ok(supervisor.entity_activity());
+        return Ok(report(supervisor));
     }
     let mut stream = supervisor.open_raw_stream(&member.id.name).await?;
     Service::Kinds.write(&mut stream).await?;
@@ -134,7 +155,7 @@ pub(crate) async fn respond(api: &Interface, mut stream: Stream) -> io::Result<(
     let supervisor = api.supervisor().map_err(|it| io::Error::other(it.error))?;
     let exchange = async {
         receive::<IgnoredAny>(&mut stream).await?;
-        send(&mut stream, serde_json::to_vec(&supervisor.entity_activity())?).await?;
+        send(&mut stream, serde_json::to_vec(&report(supervisor))?).await?;
         stream.shutdown().await
     };
     timeout(TIMEOUT, exchange).await?

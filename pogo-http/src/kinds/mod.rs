@@ -1,11 +1,17 @@
 //! The response of `GET /v1/kinds`: the children of the cluster by kind, and the recent load of entities.
 
 mod collect;
+mod retire;
 mod summary;
 
+use pogo_core::runtime::ShardedKind;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::collect::{respond, show};
+pub use self::retire::Retirement;
+pub(super) use self::{
+    collect::{respond, show},
+    retire::retire,
+};
 
 /// All kinds that have children, and all kinds of entities.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -27,9 +33,12 @@ pub struct KindSummary {
     pub kind: String,
     /// Whether its children are entities.
     pub is_entity: bool,
-    /// Whether its entities are rows. The four counts omit those.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_sharded: bool,
+    /// The rows and shards of a sharded kind. The four counts describe its entities, and `idle` can then be an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sharded: Option<ShardedKind>,
+    /// The highest use of `max_running_entities` among the members that run this sharded kind, from 0 to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_used: Option<f64>,
     /// The number of running children.
     pub running: u64,
     /// The number of idle children.

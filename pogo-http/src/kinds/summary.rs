@@ -18,11 +18,20 @@ pub(super) struct ClusterActivity {
     entities: BTreeMap<ChildId, BusyEntity>,
     /// By the number of steps since the Unix epoch.
     steps: BTreeMap<u64, Rates>,
+    running_rows: u64,
+    limit_used: Option<f64>,
 }
 
 impl ClusterActivity {
     /// Adds the report of a member. It was `received` at this time since the Unix epoch.
+    #[expect(clippy::cast_precision_loss, reason = "the share is only shown")]
     pub(super) fn add(&mut self, member: &str, report: KindActivity, received: Duration) {
+        self.running_rows += report.running_rows;
+        if let Some((used, limit)) = report.places {
+            let share = used as f64 / limit.max(1) as f64;
+            self.limit_used = Some(self.limit_used.map_or(share, |it| it.max(share)));
+        }
+
         for (name, rates) in report.handlers {
             self.handlers.entry(name).or_default().add(&rates);
         }
@@ -44,6 +53,12 @@ impl ClusterActivity {
 
     /// Fills in the lists of `summary`. The history has the steps that had ended by `now`.
     pub(super) fn describe(mut self, summary: &mut KindSummary, now: Duration) {
+        if let Some(sharded) = &summary.sharded {
+            summary.running = self.running_rows;
+            summary.idle = sharded.entities.saturating_sub(self.running_rows + summary.other);
+            summary.limit_used = self.limit_used;
+        }
+
         let handler = |(handler, rates): (String, Rates)| HandlerSummary {
             handler,
             per_second: rates.turns,

@@ -8,9 +8,14 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
-use pogo_core::{id::FencingToken, runtime::CallError, spec::limits::CALL_BYTES};
+use pogo_core::{
+    id::FencingToken,
+    runtime::{CallError, internal::sharding},
+    spec::limits::CALL_BYTES,
+};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
+use tokio::time::Instant;
 
 use super::extract::{ChildPath, QueryParams, read_body};
 use crate::{Interface, error::ApiError, text};
@@ -66,7 +71,15 @@ pub(crate) async fn call(
     if is_entity {
         check_entity_request(&request)?;
     }
-    let replied = supervisor.call_json(&id, &request, within).await?;
+
+    let began = Instant::now();
+    let mut replied = supervisor.call_json(&id, &request, within).await?;
+    // After an edit of a row, the first request can still reach the fenced run. The refusal ends that run.
+    if sharding::is_row(supervisor, &id) && may_be_repeated(&replied.reply) {
+        let remaining = within.saturating_sub(began.elapsed());
+        replied = supervisor.call_json(&id, &request, remaining).await?;
+    }
+
     let succeeded = is_entity.then(|| is_success(&replied.reply));
     let token = replied.token.map(FencingToken::get);
     let token_string = token.map(|it| it.to_string());
@@ -81,6 +94,12 @@ fn check_entity_request(request: &RawValue) -> Result<(), ApiError> {
     let error =
         format!("unknown field {field:?}, expected one of `{expected}`: the request was not sent");
     Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "refused", error))
+}
+
+/// Returns whether an entity's reply says that the request had no effect, for a reason that may pass.
+fn may_be_repeated(reply: &RawValue) -> bool {
+    let reply: Value = serde_json::from_str(reply.get()).unwrap_or_default();
+    reply.pointer("/not_applied/retryable") == Some(&Value::Bool(true))
 }
 
 /// Returns whether an entity's reply says that the handler has succeeded.
@@ -172,7 +191,7 @@ mod tests {
         let Ok(response) = service.call(request.body(Body::from("null")).unwrap()).await;
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
 
-        let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        let body: Value = serde_json::from_slice(&body).unwrap();
         let token = body["reply"].as_u64().unwrap();
         assert_eq!(body["token"], token);
         assert_eq!(body["token_string"], token.to_string());

@@ -15,7 +15,7 @@ use pogo_core::{
     node::{
         ChildInfo, Explanation, Listing, StartChildError, StartMode, Started, Status, Terminated,
     },
-    runtime::{Batch, Stopped},
+    runtime::{Batch, Stopped, internal::sharding},
     spec::ChildSpec,
 };
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,7 @@ use super::{
     batch,
     extract::{ChildPath, QueryParams, read_body},
     filter::Filter,
+    rows,
 };
 use crate::{
     Interface, auth::Access, clock::monotonic, deploys::manual_changes, error::ApiError, limits,
@@ -36,10 +37,12 @@ pub(crate) async fn list(
     State(api): State<Interface>,
     filter: Filter,
 ) -> Result<Json<Vec<ChildInfo>>, ApiError> {
-    check_unsharded(&api, filter.paging.prefix.as_deref().unwrap_or_default())?;
-
+    let member = api.supervisor()?;
     let matches = |child: &ChildInfo| filter.matches(child);
-    Ok(Json(filter.paging.read(api.supervisor()?, filter.listing, matches).await?))
+
+    let mut children = filter.paging.read(member, filter.listing, matches).await?;
+    rows::add(member, &filter, &mut children).await?;
+    Ok(Json(children))
 }
 
 /// Lists the children that `pogo wait` examines. Under traffic, some on-demand child is always starting or stopping.
@@ -88,7 +91,7 @@ pub(crate) async fn one(
 ) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
     check_known(&api, &id).await?;
-    let child = supervisor.lookup(&id).await?.ok_or_else(|| absent(&id))?;
+    let child = sharding::lookup(supervisor, &id).await?.ok_or_else(|| absent(&id))?;
     let spec = supervisor.spec(&id).await?.map(|spec| access.redact(spec));
     Ok(Json(ChildWithSpec { child, spec }))
 }
@@ -98,29 +101,19 @@ pub(crate) async fn explain(
     ChildPath(id): ChildPath,
 ) -> Result<Json<Explanation>, ApiError> {
     check_known(&api, &id).await?;
-    api.supervisor()?.explain(&id).await?.map(Json).ok_or_else(|| absent(&id))
+    sharding::explain(api.supervisor()?, &id).await?.map(Json).ok_or_else(|| absent(&id))
 }
 
 /// Fails if this member neither lists the child nor knows that it does not exist.
 pub(crate) async fn check_known(api: &Interface, id: &ChildId) -> Result<(), ApiError> {
-    let Some(reason) = api.supervisor()?.why_unlisted(id).await? else { return Ok(()) };
-    check_unsharded(api, id.as_str())?;
-
-    let error = format!("child {id:?} is not present on this member: {reason}");
-    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
-}
-
-/// Fails if the ids that begin with `prefix` are those of rows.
-fn check_unsharded(api: &Interface, prefix: &str) -> Result<(), ApiError> {
-    let Some((kind, _)) = prefix.split_once('/') else { return Ok(()) };
-    if api.supervisor()?.known_sharded_kinds().iter().all(|it| it.as_str() != kind) {
+    let member = api.supervisor()?;
+    let Some(reason) = member.why_unlisted(id).await? else { return Ok(()) };
+    if sharding::is_row(member, id) {
         return Ok(());
     }
 
-    let error = format!(
-        "the kind {kind:?} is sharded, so its entities are not children: read or export their states instead"
-    );
-    Err(ApiError::bad_request("unsupported", error))
+    let error = format!("child {id:?} is not present on this member: {reason}");
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
 }
 
 pub(crate) fn absent(id: &ChildId) -> ApiError {
@@ -347,7 +340,10 @@ pub(crate) async fn terminate(
     if api.supervisor()?.terminate_child(&id).await? == Terminated::NotFound {
         return Err(absent(&id));
     }
-    manual_changes::mark(api.supervisor()?, &id).await;
+    // No deploy has a row.
+    if !sharding::is_row(api.supervisor()?, &id) {
+        manual_changes::mark(api.supervisor()?, &id).await;
+    }
     Ok(Json(Outcome::done(&id, "accepted")))
 }
 

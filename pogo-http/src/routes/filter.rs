@@ -24,13 +24,13 @@ use crate::{
 pub(crate) struct Filter {
     pub(crate) listing: Listing,
     pub(crate) paging: Paging,
-    kinds: BTreeSet<String>,
+    pub(super) kinds: BTreeSet<String>,
     members: BTreeSet<String>,
-    statuses: BTreeSet<String>,
-    labels: Vec<(String, String)>,
-    ids: BTreeSet<String>,
-    /// Parts of an id, in lower case.
-    searches: Vec<String>,
+    pub(super) statuses: BTreeSet<String>,
+    pub(super) labels: Vec<(String, String)>,
+    pub(super) ids: BTreeSet<String>,
+    /// Parts of an id, in any case.
+    pub(super) searches: Vec<String>,
 }
 
 impl Filter {
@@ -63,7 +63,7 @@ impl Filter {
                 }
                 "label" => filter.labels.push(text::label(&value)?),
                 "id" => filter.ids.extend(text::may_mean(&value)),
-                "search" => filter.searches.push(value.to_lowercase()),
+                "search" => filter.searches.push(value),
                 _ if Paging::PARAMETERS.contains(&name) => filter.paging.set(name, value)?,
                 _ => {
                     return Err(format!(
@@ -81,7 +81,8 @@ impl Filter {
         let has =
             |wanted: &BTreeSet<String>, value: &str| wanted.is_empty() || wanted.contains(value);
         let member = child.member.as_ref().map_or("", MemberName::as_str);
-        let is_in_id = |part: &String| child.id.as_str().to_lowercase().contains(part);
+        let is_in_id =
+            |part: &String| child.id.as_str().to_lowercase().contains(&part.to_lowercase());
         has(&self.ids, child.id.as_str())
             && (self.searches.is_empty() || self.searches.iter().any(is_in_id))
             && has(&self.kinds, child.kind.as_str())

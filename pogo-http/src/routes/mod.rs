@@ -20,6 +20,7 @@ pub(crate) mod mixed_groups;
 mod paging;
 pub(crate) mod preflight;
 pub(crate) mod probes;
+mod rows;
 pub(crate) mod services;
 pub(crate) mod snapshot;
 pub(crate) mod specs;

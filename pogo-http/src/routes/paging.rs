@@ -15,7 +15,7 @@ const GROWTH: usize = 8;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Paging {
     pub(super) prefix: Option<String>,
-    after: Option<ChildId>,
+    pub(super) after: Option<ChildId>,
     limit: Option<NonZeroUsize>,
 }
 
@@ -43,6 +43,16 @@ impl Paging {
         if is_repeated { Err(format!("`{name}` may be given only once")) } else { Ok(()) }
     }
 
+    /// Returns `usize::MAX` if the request has no limit.
+    pub(super) fn limit(&self) -> usize {
+        self.limit.map_or(usize::MAX, NonZeroUsize::get)
+    }
+
+    pub(super) fn includes(&self, id: &ChildId) -> bool {
+        id.as_str().starts_with(self.prefix.as_deref().unwrap_or_default())
+            && Some(id) > self.after.as_ref()
+    }
+
     /// Returns the first children of the range that `matches` accepts, sorted by id.
     pub(crate) async fn read(
         &self,
@@ -51,12 +61,10 @@ impl Paging {
         matches: impl Fn(&ChildInfo) -> bool,
     ) -> Result<Vec<ChildInfo>, Stopped> {
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
+        let limit = self.limit();
         if listing != Listing::Global || *self == Self::default() {
             let mut children = supervisor.which_children(listing).await?;
-            let is_in_range =
-                |id: &ChildId| id.as_str().starts_with(prefix) && Some(id) > self.after.as_ref();
-            children.retain(|child| is_in_range(&child.id) && matches(child));
+            children.retain(|child| self.includes(&child.id) && matches(child));
             children.truncate(limit);
             return Ok(children);
         }

@@ -142,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn wrong_file_is_refused_before_the_upload_ends() {
-        for (parts, reason) in [(["po", "ny"], "not a Pogo"), (["pogo snapshot", " 2"], "version")]
+        for (parts, reason) in [(["po", "ny"], "not a Pogo"), (["pogo snapshot", " 3"], "version")]
         {
             let endless = stream::iter(parts.map(Ok::<_, Infallible>)).chain(stream::pending());
             let error = receive(Body::from_stream(endless)).await.unwrap_err();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::{Extension, Json, extract::State};
-use pogo_core::{node::Ending, spec::ChildSpec};
+use pogo_core::{node::Ending, runtime::internal::sharding, spec::ChildSpec};
 
 use super::{children::absent, extract::ChildPath};
 use crate::{Interface, auth::Access, error::ApiError};
@@ -23,6 +23,10 @@ pub(crate) async fn one(
     ChildPath(id): ChildPath,
 ) -> Result<Json<Arc<ChildSpec>>, ApiError> {
     crate::routes::children::check_known(&api, &id).await?;
+    if sharding::is_row(api.supervisor()?, &id) {
+        return Err(ApiError::not_found(format!("{id:?} is a sharded entity, which has no spec")));
+    }
+
     let spec = api.supervisor()?.spec(&id).await?.ok_or_else(|| absent(&id))?;
     Ok(Json(access.redact(spec)))
 }

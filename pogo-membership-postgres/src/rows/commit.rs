@@ -46,7 +46,11 @@ impl<'a> Item<'a> {
 }
 
 impl Session<'_> {
-    pub(super) async fn commit(&self, batch: &[RowCommit]) -> Result<RowResponse, StoreError> {
+    pub(super) async fn commit(
+        &self,
+        batch: &[RowCommit],
+        is_import: bool,
+    ) -> Result<RowResponse, StoreError> {
         let mut items: Vec<_> = batch.iter().enumerate().map(Item::new).collect();
         items.sort_by_key(|it| &it.commit.id);
 
@@ -63,6 +67,7 @@ impl Session<'_> {
             &column(&items, |it| it.value),
             &column(&items, |it| it.notes),
             &column(&items, |it| it.commit.hold.map(millis)),
+            &is_import,
         ];
 
         // Gates take no row lock, so they need not queue behind a write that waits for one.

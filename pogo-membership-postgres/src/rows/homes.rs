@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 
 use pogo_core::{
+    id::Kind,
     membership::{
         MembershipError,
         rows::{Home, RowResponse},
@@ -52,6 +53,11 @@ pub(super) async fn decide(
     request(shared, intent, "homes_v2", &[&kinds, &shards], parse).await.map(RowResponse::Homes)
 }
 
+pub(super) async fn remove(shared: &Shared, kind: &Kind) -> Result<RowResponse, MembershipError> {
+    request(shared, Intent::Write, "remove_home_v2", &[&kind.as_str()], |_| Ok(())).await?;
+    decide(shared, &[]).await
+}
+
 async fn has_tables(shared: &Shared) -> Result<bool, MembershipError> {
     let (connection, link) = shared.link.connection()?;
     if connection.schema_version >= SCHEMA_VERSION {
@@ -65,7 +71,7 @@ async fn has_tables(shared: &Shared) -> Result<bool, MembershipError> {
     reply.and_then(|it| it.get("has_tables")).map_err(|it| shared.failed(link, it, Intent::Read))
 }
 
-fn parse(reply: &Reply) -> Result<Vec<Home>, StoreError> {
+pub(super) fn parse(reply: &Reply) -> Result<Vec<Home>, StoreError> {
     let kinds: Vec<&str> = reply.get("out_kinds")?;
     let shards: Vec<i32> = reply.get("out_shards")?;
 

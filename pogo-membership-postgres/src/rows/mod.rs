@@ -4,7 +4,9 @@
 //! first used.
 
 mod commit;
+mod dump;
 mod homes;
+mod kinds;
 mod purge;
 mod reads;
 
@@ -17,7 +19,7 @@ use pogo_core::{
 };
 use tokio::sync::{Mutex, MutexGuard};
 
-pub(crate) use self::purge::purge_periodically;
+pub(crate) use self::{dump::dump_page, purge::purge_periodically};
 use crate::{
     connection::Connection,
     lane::Lane,
@@ -32,7 +34,7 @@ const SCHEMA_VERSION: u32 = 2;
 pub(crate) struct RowLanes {
     loads: RowLane,
     commits: RowLane,
-    /// For due rows, pages and purges, which no call waits for.
+    /// For due rows, pages, counts and purges, which no call waits for.
     scans: RowLane,
 }
 
@@ -85,8 +87,16 @@ pub(crate) async fn execute(
 
     let (intent, response) = match &request {
         RowRequest::Homes(wishes) => return homes::decide(shared, wishes).await,
-        RowRequest::Load { ids, confirm } => (Intent::Read, session.load(ids, *confirm).await),
-        RowRequest::Commit(batch) => (Intent::Write, session.commit(batch).await),
+        RowRequest::RemoveHome(kind) => return homes::remove(shared, kind).await,
+        RowRequest::Load { ids, confirm } => {
+            (Intent::Read, session.load(ids, *confirm, None).await)
+        }
+        RowRequest::Seize(ids, tag) => (Intent::Write, session.load(ids, false, Some(*tag)).await),
+        RowRequest::Commit(batch) => (Intent::Write, session.commit(batch, false).await),
+        RowRequest::Import(batch) => (Intent::Write, session.commit(batch, true).await),
+        RowRequest::Close(kinds) => (Intent::Write, session.close(kinds).await),
+        RowRequest::Census(time) => (Intent::Read, session.census(*time).await),
+        RowRequest::Erase(kind) => (Intent::Write, session.erase(kind).await),
         RowRequest::Due(queries) => (Intent::Read, session.due(queries).await),
         RowRequest::Page(query) => (Intent::Read, session.page(query).await),
         RowRequest::Purge => (Intent::Write, purge::purge_all(&connection).await),

@@ -27,7 +27,7 @@ pub(crate) async fn purge_periodically(connection: &Connection) -> Infallible {
 }
 
 pub(super) async fn purge_all(connection: &Connection) -> Result<RowResponse, StoreError> {
-    purge(connection, Duration::ZERO, 1).await.map(|()| RowResponse::Purged)
+    purge(connection, Duration::ZERO, 1).await.map(|()| RowResponse::Done)
 }
 
 async fn purge(

@@ -23,21 +23,29 @@ impl Session<'_> {
         &self,
         ids: &[ChildId],
         confirm: bool,
+        new_tag: Option<Tag>,
     ) -> Result<RowResponse, StoreError> {
+        // A new tag may wait for a row lock, which must not delay other loads.
+        let lanes = &self.connection.rows;
+        let lane = if new_tag.is_some() { &lanes.commits } else { &lanes.loads };
+
+        let new_tag = new_tag.map(|it| it.0.cast_signed());
         let arguments: &[&dyn Argument] =
-            &[&column(ids, ChildId::as_str), &confirm, &bigint(RESPONSE_BYTES)];
-        let reply = self.call(&self.connection.rows.loads, "load_rows_v2", arguments).await?;
+            &[&column(ids, ChildId::as_str), &confirm, &bigint(RESPONSE_BYTES), &new_tag];
+        let reply = self.call(lane, "load_rows_v2", arguments).await?;
 
         let missing = Expected::Missing(RowEpoch(reply.get::<i64>("out_epoch")?.unsigned_abs()));
         let tags: Vec<Option<i64>> = reply.get("out_tags")?;
         let holds: Vec<Option<i64>> = reply.get("held_ms")?;
+        let closed: Vec<&str> = reply.get("closed_kinds")?;
 
         let fields = tags.into_iter().zip(holds).zip(statuses(&reply)?.zip(contents(&reply)?));
-        let rows = fields.map(|((tag, held_ms), (status, contents))| LoadedRow {
+        let rows = fields.zip(ids).map(|(((tag, held_ms), (status, contents)), id)| LoadedRow {
             expected: tag.map_or(missing, |it| Expected::Tag(Tag(it.cast_unsigned()))),
             status,
             contents,
             held_for: held_ms.map(|it| Duration::from_millis(it.unsigned_abs())),
+            is_closed: id.as_str().split_once('/').is_some_and(|(kind, _)| closed.contains(&kind)),
         });
         Ok(RowResponse::Loaded { rows: rows.collect(), now: wall_time(reply.get("time_ms")?) })
     }
@@ -86,10 +94,14 @@ impl Session<'_> {
             &bigint(RESPONSE_BYTES),
         ];
         let reply = self.call(&self.connection.rows.scans, "page_rows_v2", arguments).await?;
-
-        let contents = contents(&reply)?.map(Option::unwrap_or_default);
-        Ok(RowResponse::Page(heads(&reply)?.into_iter().zip(contents).collect()))
+        rows(&reply).map(RowResponse::Page)
     }
+}
+
+/// Decodes a page of rows.
+pub(super) fn rows(reply: &Reply) -> Result<Vec<(RowHead, Contents)>, StoreError> {
+    let contents = contents(reply)?.map(Option::unwrap_or_default);
+    Ok(heads(reply)?.into_iter().zip(contents).collect())
 }
 
 /// Encodes shards for `has_shard_v2`.

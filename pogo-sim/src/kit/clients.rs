@@ -357,10 +357,9 @@ impl Client {
                 (2, Some(child), _) => {
                     drop(member.restart_child(&sharding::placed_child(&member, child)).await);
                 }
-                // A row cannot be paused. An early purge of tombstones can fail calls too.
-                (3, Some(child), _)
-                    if may_pause && sharding::placed_child(&member, child) != *child =>
-                {
+                // Like a pause, the restart of a row and an early purge of tombstones can fail calls.
+                (4, Some(child), _) if may_pause && sharding::is_row(&member, child) => {
+                    drop(member.restart_child(child).await);
                     drop(sharding::purge_tombstones(&member).await);
                 }
                 (3, Some(child), _) if may_pause => {

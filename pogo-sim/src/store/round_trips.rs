@@ -144,6 +144,7 @@ impl StoreModel {
             MembershipRequest::Rows(rows) => self.apply_to_rows(at, session, member, rows),
             _ => self.server.apply(at, session, member, request),
         };
+        let answer = self.with_rows(answer);
         self.note_applied(session, request, &answer);
         self.wake_feeds(at);
         if is_refused { Answer::Failed(ambiguous("the store has no space left")) } else { answer }

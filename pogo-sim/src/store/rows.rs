@@ -29,8 +29,18 @@ impl StoreModel {
         let records = || self.server.records().collect();
         Answer::Rows(self.rows.execute(now, session.0, request, is_open, records))
     }
+
+    /// Adds the rows to a dump. Returns any other answer unchanged.
+    pub(super) fn with_rows(&self, answer: Answer) -> Answer {
+        if let Answer::Dump(page) = answer {
+            Answer::Dump(self.rows.complete_dump(page))
+        } else {
+            answer
+        }
+    }
 }
 
 pub(super) fn needs_space(request: &RowRequest) -> bool {
-    matches!(request, RowRequest::Commit(batch) if batch.iter().any(|it| it.change != RowChange::Confirm))
+    let (RowRequest::Commit(batch) | RowRequest::Import(batch)) = request else { return false };
+    batch.iter().any(|it| it.change != RowChange::Confirm)
 }

@@ -130,7 +130,7 @@ impl Load {
     }
 }
 
-async fn save(member: &Supervisor) -> Vec<u8> {
+pub(crate) async fn save(member: &Supervisor) -> Vec<u8> {
     let mut stream = member.stream_snapshot().await.unwrap();
     let mut file = Vec::new();
     while let Some(chunk) = stream.next_chunk().await.unwrap() {

@@ -20,7 +20,7 @@ use crate::{
         display,
         outcome::ClientError,
         printing::note,
-        queries::ending,
+        queries::{ending, find},
         readiness::is_suspended,
     },
     kinds::command::{Command, Program},
@@ -229,7 +229,10 @@ impl Watch {
             let mut condition = match listed.get(id) {
                 Some(child) => tracker.observe(child, now),
                 None if tracker.has_completed => Condition::Exempt,
-                None => tracker.observe_ending(ending(cluster.client, id.as_str()).await?),
+                None => match find_row(cluster, id).await {
+                    Some(row) => tracker.observe(&row, now),
+                    None => tracker.observe_ending(ending(cluster.client, id.as_str()).await?),
+                },
             };
             if let (Condition::Failed(reason), Some(child)) = (&condition, listed.get(id))
                 && may_move_back(cluster, child, tracker.home.as_ref()).await
@@ -244,6 +247,15 @@ impl Watch {
         }
         Ok(conditions)
     }
+}
+
+/// Looks up a sharded entity, which no listing of all children has.
+async fn find_row(cluster: &Cluster<'_>, id: &ChildId) -> Option<ChildInfo> {
+    let (kind, _) = id.as_str().split_once('/')?;
+    let shards = pogo_core::shard::shard_kind(kind).ok()?;
+
+    cluster.members.iter().find(|it| it.kinds.contains(&shards))?;
+    find(cluster.client, id.as_str()).await.ok()
 }
 
 #[derive(Debug, PartialEq, Eq)]

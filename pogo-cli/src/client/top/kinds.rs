@@ -11,7 +11,7 @@ use ratatui::{
 
 use super::rows::{BOLD, FAILING};
 use crate::{
-    client::kinds::{child_count, rate, time},
+    client::kinds::{idle_count, rate, time},
     text::{printable, printable_name},
 };
 
@@ -164,9 +164,9 @@ fn lines_of(kind: &KindSummary) -> Vec<KindLine> {
     };
     let texts = [
         printable(&kind.kind),
-        child_count(kind, kind.running),
-        child_count(kind, kind.idle),
-        child_count(kind, kind.unhealthy),
+        kind.running.to_string(),
+        idle_count(kind),
+        kind.unhealthy.to_string(),
         total(|it| it.per_second),
         total(|it| it.errors_per_second),
         total(|it| it.rejections_per_second),

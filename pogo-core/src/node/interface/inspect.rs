@@ -14,6 +14,7 @@ use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
     node::{Feature, StopDelay},
+    shard,
     spec::{AppStatus, Labels},
 };
 
@@ -275,8 +276,11 @@ impl fmt::Display for PendingReason {
                 write!(f, "waiting for members {have}/{want}")
             }
             Self::NoMemberOffersKind { kind } => {
-                write!(f, "no live member offers kind {kind:?}: register it, or if it was removed, delete the child with `pogo stop` \
-                     or declare its set with an empty list")
+                write!(f, "no live member offers kind {kind:?}: register it, or if it was removed, ")?;
+                match shard::entity_kind(kind) {
+                    Some(entities) => write!(f, "delete its entities with `pogo retire {entities}`"),
+                    None => f.write_str("delete the child with `pogo stop` or declare its set with an empty list"),
+                }
             }
             Self::NoMemberHasLabel { label, value } => {
                 write!(f, "no live member has {label}={value}")

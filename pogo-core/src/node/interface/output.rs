@@ -103,6 +103,14 @@ pub enum Output {
         /// The id of the run.
         run: RunId,
     },
+    /// The shard that has just been started may have crashed a member, so its entities must stand trial.
+    #[doc(hidden)]
+    ShardSuspected {
+        /// The shard's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
     /// Let a run finish the requests that it has read, and then keep it from reading more until it is stopped or
     /// resumed. Respond with [`Input::ChildRequests`](crate::node::Input::ChildRequests) immediately, and again when no caller is waiting.
     AwaitRequests {

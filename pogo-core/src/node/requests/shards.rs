@@ -30,8 +30,16 @@ impl Node {
             return Ok(());
         }
 
-        let what = "requests for children: call its handlers to create, change or delete it";
+        let what =
+            "starts and lists, because a call creates it. If this was another request, repeat it";
         Err(unsupported("a sharded entity", what))
+    }
+
+    /// Returns whether `change` stops the shard `id` while no member runs its kind.
+    fn is_retirement(&self, id: &ChildId, change: &Change) -> bool {
+        let spec = self.children.get(id).and_then(Child::live_spec);
+        matches!(change, Change::Terminate)
+            && spec.is_some_and(|(spec, _)| !self.members.iter().any(|it| it.offers(&spec.kind)))
     }
 
     /// Checks a change just before it is made, because a joining member knows no shards.
@@ -39,8 +47,8 @@ impl Node {
         let exists = || self.children.get(id).and_then(Child::live_spec).is_some();
         let is_kept =
             matches!(change, Change::Start { .. } | Change::Check { .. } | Change::Restart);
-        if !is_kept && self.is_shard(id) {
-            let what = "stops, pauses and lists, because its entities need it: restart it, or drain its member";
+        if !is_kept && self.is_shard(id) && !self.is_retirement(id, change) {
+            let what = "stops, pauses and sets, because its entities need it: restart it, or drain its member";
             return Err(unsupported("a shard", what));
         }
 

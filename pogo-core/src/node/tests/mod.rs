@@ -313,7 +313,10 @@ impl TestNode {
                 }
                 Output::AwaitRequests { child, number, .. } => self.quiescing.push((child, number)),
                 Output::ResumeRequests { child, .. } => self.quiescing.retain(|it| it.0 != child),
-                Output::Rejoin | Output::SignalsChanged | Output::ProbeAll(_) => {}
+                Output::Rejoin
+                | Output::SignalsChanged
+                | Output::ProbeAll(_)
+                | Output::ShardSuspected { .. } => {}
             }
         }
     }

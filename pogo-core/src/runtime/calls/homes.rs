@@ -31,7 +31,9 @@ pub(in crate::runtime) struct ShardRoute {
     pub(in crate::runtime) kind: Kind,
     /// The id of the shard's child.
     pub(in crate::runtime) id: ChildId,
-    index: u16,
+    pub(in crate::runtime) index: u16,
+    /// The number of shards of the kind.
+    pub(in crate::runtime) count: NonZeroU16,
     is_local: AtomicBool,
 }
 
@@ -42,11 +44,23 @@ pub(in crate::runtime) struct Homes {
     kinds: OnceLock<RwLock<BTreeMap<Kind, Vec<Arc<ShardRoute>>>>>,
     /// Set if the backend has rows.
     host: OnceLock<(UnboundedSender<Notice>, HostConfig)>,
+    /// The number of shards that a new kind gets, if the backend has rows.
+    new_count: OnceLock<NonZeroU16>,
 }
 
 impl Homes {
-    pub(in crate::runtime) fn connect(&self, host: UnboundedSender<Notice>, config: HostConfig) {
+    pub(in crate::runtime) fn connect(
+        &self,
+        host: UnboundedSender<Notice>,
+        config: HostConfig,
+        new_count: NonZeroU16,
+    ) {
+        self.new_count.get_or_init(|| new_count);
         self.host.get_or_init(|| (host, config));
+    }
+
+    pub(in crate::runtime) fn new_count(&self) -> Option<NonZeroU16> {
+        self.new_count.get().copied()
     }
 
     /// Returns whether the backend has rows.
@@ -60,13 +74,42 @@ impl Homes {
         let route = |index| {
             let id = shard::shard_id(kind.as_str(), index).ok()?;
             let is_local = AtomicBool::new(false);
-            Some(Arc::new(ShardRoute { kind: kind.clone(), id, index, is_local }))
+            Some(Arc::new(ShardRoute { kind: kind.clone(), id, index, count: args.of, is_local }))
         };
 
         let kinds = self.kinds.get_or_init(RwLock::default);
         let mut kinds = kinds.write().unwrap_or_else(PoisonError::into_inner);
         let all = || (0..args.of.get()).filter_map(route).collect();
         kinds.entry(kind.clone()).or_insert_with(all).get(usize::from(args.shard)).cloned()
+    }
+
+    /// Forgets a retired kind, if `gone` is its first shard. A member that serves shards of the kind will create it again.
+    pub(in crate::runtime) fn forget(&self, gone: &ChildId) {
+        let (Some(kinds), Some(kind)) = (self.kinds.get(), shard::served_by(gone)) else { return };
+        let mut kinds = kinds.write().unwrap_or_else(PoisonError::into_inner);
+
+        if let Some(shards) = kinds.get(kind)
+            && shards.first().is_some_and(|it| it.id == *gone)
+            && !shards.iter().any(|it| it.is_local.load(Ordering::Acquire))
+        {
+            kinds.remove(kind);
+        }
+    }
+
+    /// Returns the number of shards of a sharded kind.
+    pub(in crate::runtime) fn count_of(&self, kind: &Kind) -> Option<NonZeroU16> {
+        let kinds = self.kinds.get()?.read().unwrap_or_else(PoisonError::into_inner);
+        Some(kinds.get(kind)?.first()?.count)
+    }
+
+    /// Returns whether this member serves the first shard of `kind`. It does the work that one member must do for the kind.
+    pub(in crate::runtime) fn leads(&self, kind: &Kind) -> bool {
+        let kinds = self.kinds.get().map(|it| it.read().unwrap_or_else(PoisonError::into_inner));
+        kinds.is_some_and(|it| {
+            it.get(kind)
+                .and_then(|it| it.first())
+                .is_some_and(|it| it.is_local.load(Ordering::Acquire))
+        })
     }
 
     pub(in crate::runtime) fn set_local(&self, spec: &ChildSpec, is_local: bool) {
@@ -83,11 +126,11 @@ impl Homes {
     /// Returns the shard of `id`, if that is a sharded entity.
     pub(in crate::runtime) fn shard_of(&self, id: &ChildId) -> Option<Arc<ShardRoute>> {
         let kinds = self.kinds.get()?.read().unwrap_or_else(PoisonError::into_inner);
-        let (kind, name) = id.as_str().split_once('/')?;
+        // No entity has an empty name.
+        let (kind, name) = id.as_str().split_once('/').filter(|(_, name)| !name.is_empty())?;
         let shards = kinds.get(kind)?;
 
-        let count = NonZeroU16::new(u16::try_from(shards.len()).ok()?)?;
-        shards.get(usize::from(shard::index_of(name, count))).cloned()
+        shards.get(usize::from(shard::index_of(name, shards.first()?.count))).cloned()
     }
 
     pub(in crate::runtime) fn sharded_kinds(&self) -> Vec<Kind> {

@@ -1,6 +1,9 @@
 //! The registry of local runs that can receive calls.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, PoisonError, RwLock},
+};
 
 use rustc_hash::FxHashMap;
 
@@ -9,7 +12,8 @@ use super::{
     raw_streams::Acceptors,
 };
 use crate::{
-    id::{BootId, ChildId},
+    host::is_hosted,
+    id::{BootId, ChildId, Kind},
     runtime::{child::run::Run, messages::response::Unread},
 };
 
@@ -54,6 +58,17 @@ impl LocalRuns {
 
         self.homes.wake(id, shard, kind).await?;
         self.run(id).ok_or(Unread::NotHere)
+    }
+
+    /// Returns the number of running sharded entities of each kind.
+    pub(in crate::runtime) fn count_hosted(&self) -> BTreeMap<Kind, u64> {
+        let runs = self.by_child.read().unwrap_or_else(PoisonError::into_inner);
+        let hosted = runs.values().filter(|it| is_hosted(it.start.run));
+
+        hosted.fold(BTreeMap::new(), |mut counts, run| {
+            *counts.entry(run.start.spec.kind.clone()).or_default() += 1;
+            counts
+        })
     }
 
     pub(in crate::runtime) fn run(&self, child: &ChildId) -> Option<Arc<Run>> {

@@ -169,6 +169,8 @@ impl Dispatcher {
             && let Some(spec) = node.spec(&child.id)
         {
             self.router.local_runs.homes.learn(spec);
+        } else if let Event::ChildGone { id } = &event {
+            self.router.local_runs.homes.forget(id);
         }
         self.router.observe(&event);
         self.collector.note(now, &event, node);

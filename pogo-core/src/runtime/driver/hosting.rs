@@ -72,6 +72,7 @@ impl Hosting {
 
         if let Output::StartChild(StartChild { child, .. })
         | Output::StopChild { child, .. }
+        | Output::ShardSuspected { child, .. }
         | Output::BusyGranted { child, .. }
         | Output::AwaitRequests { child, .. } = &output
             && let Some(kind) = shard::served_by(child)
@@ -195,6 +196,8 @@ fn unread(refusal: Refusal) -> Unread {
         Refusal::Busy => Unread::Busy,
         Refusal::Waiting(reason) => Unread::Delayed(Delay::Waiting(shorten(reason))),
         Refusal::Failing(reason) => Unread::Delayed(Delay::Failing(shorten(reason))),
+        Refusal::Quarantined => Unread::Delayed(Delay::Quarantined),
+        Refusal::Paused => Unread::Paused,
     }
 }
 

@@ -34,8 +34,9 @@ use crate::{
         },
         handle::supervisor::Supervisor,
         messages::notice::{HostNotice, Notice},
-        operations::shards,
+        operations::{rows::sample, shards},
     },
+    shard::ShardArgs,
     spec::{ChildSpec, Shutdown},
     time::{Timestamp, WallTime},
 };
@@ -125,7 +126,7 @@ impl RunTable {
         seed: u64,
     ) {
         let Some(supervisor) = &self.supervisor else { return };
-        self.registry.homes.connect(self.notices.clone(), self.kinds.host);
+        self.registry.homes.connect(self.notices.clone(), self.kinds.host, shards);
 
         self.hosting =
             Hosting::new(supervisor.clone(), member, self.notices.clone(), seed).map(Box::new);
@@ -260,6 +261,8 @@ impl RunTable {
                 self.alarm_stored(run, number, refusal.as_deref());
             }
             Output::CheckChild(spec) => self.check(spec),
+            // Only a member with a host starts shards.
+            Output::ShardSuspected { .. } => {}
             Output::Membership(..)
             | Output::ReadContact
             | Output::ProbeAll(_)
@@ -412,10 +415,17 @@ impl RunTable {
     pub(in crate::runtime) fn check(&self, spec: Arc<ChildSpec>) {
         let code = self.kinds.code(&spec.kind);
         let notices = self.notices.clone();
+        let member = self.supervisor.clone().filter(|_| self.hosting.is_some());
         self.runtime.spawn(async move {
             let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
-            let result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))
+            let mut result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))
                 .unwrap_or_else(|panic| Err(format!("panicked: {}", panic_text(&*panic))));
+
+            if result.is_ok()
+                && let Some((member, (kind, shard))) = member.zip(ShardArgs::parse(&spec))
+            {
+                result = Box::pin(sample::check(&member, &kind, shard)).await;
+            }
 
             // Sending fails only if the driver is gone.
             drop(notices.send(Notice::Checked(spec, result.map_err(shorten))));

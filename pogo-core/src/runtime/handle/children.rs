@@ -106,6 +106,10 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn restart_child(&self, id: &ChildId) -> Result<bool, RequestError> {
+        if let Some(restart) = self.restart_row(id) {
+            return restart.await;
+        }
+
         let reply = self.inner.request(Request::Restart(id.clone())).await?;
         let Reply::Restarted(result) = reply else { return Err(unexpected(&reply)) };
         result
@@ -117,6 +121,9 @@ impl<B> Supervisor<B> {
     /// period to hand over its state. Only [`resume_child`](Self::resume_child) starts it again:
     /// calls, restarts and new specs do not. The request is idempotent.
     ///
+    /// The run of a sharded entity is instead fenced at once, and aborted within about a second. The same holds for its restart
+    /// and termination. Dropping the future may withdraw such a request.
+    ///
     /// # Errors
     /// Returns a [`RequestError`], for example if the child is temporary or a member needs an
     /// upgrade. Nothing was changed unless it is `Unknown`.
@@ -124,7 +131,10 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn pause_child(&self, id: &ChildId) -> Result<bool, RequestError> {
-        exists(self.inner.request(Request::Pause(id.clone())).await?)
+        match self.pause_row(id) {
+            Some(pause) => pause.await,
+            None => exists(self.inner.request(Request::Pause(id.clone())).await?),
+        }
     }
 
     /// Starts a paused or idle child with its stored state. Returns whether the child exists. A
@@ -136,7 +146,10 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn resume_child(&self, id: &ChildId) -> Result<bool, RequestError> {
-        exists(self.inner.request(Request::Resume(id.clone())).await?)
+        match self.resume_row(id) {
+            Some(resume) => resume.await,
+            None => exists(self.inner.request(Request::Resume(id.clone())).await?),
+        }
     }
 
     /// Terminates a child, on whichever member it runs. Only an explicit start brings it back.
@@ -160,6 +173,10 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn terminate_child(&self, id: &ChildId) -> Result<Terminated, RequestError> {
+        if let Some(deletion) = self.delete_row(id) {
+            return deletion.await.map(terminated);
+        }
+
         let reply = self.inner.request(Request::Terminate(id.clone())).await?;
         let Reply::Terminated(result) = reply else { return Err(unexpected(&reply)) };
         result
@@ -176,7 +193,23 @@ impl<B> Supervisor<B> {
         &self,
         ids: impl IntoIterator<Item = ChildId>,
     ) -> Vec<Result<Terminated, RequestError>> {
-        batch::terminate(&self.inner, ids.into_iter().collect()).await
+        let mut children = Vec::new();
+        let mut deletions = Vec::new();
+        for id in ids {
+            let deletion = self.delete_row(&id);
+            children.extend(deletion.is_none().then_some(id));
+            deletions.push(deletion);
+        }
+
+        let mut of_children = batch::terminate(&self.inner, children).await.into_iter();
+        let mut results = Vec::with_capacity(deletions.len());
+        for deletion in deletions {
+            match deletion {
+                Some(deletion) => results.push(deletion.await.map(terminated)),
+                None => results.extend(of_children.next()),
+            }
+        }
+        results
     }
 
     async fn start_one(
@@ -190,6 +223,10 @@ impl<B> Supervisor<B> {
         let Reply::Started(results) = reply else { return Err(unexpected(&reply).into()) };
         results.into_iter().next().unwrap_or_else(|| Err(RequestError::Stopping.into()))
     }
+}
+
+const fn terminated(exists: bool) -> Terminated {
+    if exists { Terminated::Accepted } else { Terminated::NotFound }
 }
 
 fn exists(reply: Reply) -> Result<bool, RequestError> {

@@ -1,26 +1,30 @@
-//! What `pogo-entity` and the simulator need for sharded entities.
+//! What `pogo-entity`, `pogo-http` and the simulator need for sharded entities.
 
 #![expect(clippy::disallowed_types, reason = "entities take times from the public API")]
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use serde_json::value::RawValue;
 
-pub use crate::host::Workload;
+pub use crate::{
+    host::Workload,
+    runtime::operations::rows::{census::RowProblems, listing::RowListing},
+};
 use crate::{
     host::{self, HostInput},
     id::{ChildId, Kind, MemberName},
     membership::rows::RowRequest,
-    node::{Consistency, StartChildError},
+    node::{ChildInfo, Consistency, Explanation, StartChildError},
     runtime::{
         calls::error::CallError,
         child::{context::ChildContext, entity_support::EntitySettings, sharding::check_entity},
         error::Stopped,
         handle::{child_ref::ChildRef, supervisor::Supervisor},
-        operations::{shards, snapshot::SnapshotError},
+        operations::{rows::census::ShardedKind, shards, snapshot::SnapshotError},
         simulation::child_runner::{ChildKinds, ChildRunner},
     },
     spec::ChildSpec,
@@ -98,6 +102,82 @@ pub fn is_running<B>(member: &Supervisor<B>, id: &ChildId) -> bool {
 /// Returns the kinds that `member` knows to have rows.
 pub fn sharded_kinds<B>(member: &Supervisor<B>) -> Vec<Kind> {
     member.homes().sharded_kinds()
+}
+
+/// Explains a child or a sharded entity. Returns `None` if `member` knows neither.
+///
+/// # Errors
+/// Fails if the supervisor has stopped, or if the row cannot be read. That is not retried.
+pub async fn explain(
+    member: &Supervisor<()>,
+    id: &ChildId,
+) -> Result<Option<Explanation>, SnapshotError> {
+    match member.homes().shard_of(id) {
+        Some(shard) => member.explain_row(id, &shard).await,
+        None => Ok(member.explain(id).await?),
+    }
+}
+
+/// Looks up a child or a sharded entity.
+///
+/// # Errors
+/// As for [`explain`].
+pub async fn lookup(
+    member: &Supervisor<()>,
+    id: &ChildId,
+) -> Result<Option<ChildInfo>, SnapshotError> {
+    if is_row(member, id) {
+        Ok(explain(member, id).await?.map(|it| it.child))
+    } else {
+        Ok(member.lookup(id).await?)
+    }
+}
+
+/// Returns whether `id` belongs to a sharded kind.
+pub fn is_row<B>(member: &Supervisor<B>, id: &ChildId) -> bool {
+    member.homes().shard_of(id).is_some()
+}
+
+/// Returns the last id that the next page has examined, or `None` at the end, and the entities in that page.
+///
+/// # Errors
+/// As for [`explain`].
+pub async fn list(
+    member: &Supervisor<()>,
+    listing: RowListing,
+) -> Result<(Option<ChildId>, Vec<ChildInfo>), SnapshotError> {
+    member.list_rows(listing).await
+}
+
+/// Returns up to `limit` entities of each sort of problem that `counts` shows.
+///
+/// # Errors
+/// As for [`explain`].
+pub async fn problems(
+    member: &Supervisor<()>,
+    counts: &ShardedKind,
+    limit: u32,
+) -> Result<RowProblems, SnapshotError> {
+    member.row_problems(counts, limit).await
+}
+
+/// Returns the number of running entities of each sharded kind that `member` runs, and its limit for all of them.
+pub fn places(member: &Supervisor<()>) -> (BTreeMap<Kind, u64>, u64) {
+    let kinds = &member.inner.kinds;
+    let mut counts = BTreeMap::new();
+
+    if member.homes().has_rows() && kinds.sharded().next().is_some() {
+        counts = member.inner.router.local_runs.count_hosted();
+        for (kind, _) in kinds.sharded() {
+            counts.entry(kind.clone()).or_default();
+        }
+    }
+    (counts, kinds.host.max_running as u64)
+}
+
+/// Returns whether `member` serves the first shard of `kind`.
+pub fn leads(member: &Supervisor<()>, kind: &Kind) -> bool {
+    member.homes().leads(kind)
 }
 
 /// Purges the tombstones of deleted rows ahead of the store's schedule.

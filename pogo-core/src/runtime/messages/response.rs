@@ -51,6 +51,8 @@ pub(in crate::runtime) enum Unread {
     Illegible(String),
     /// A sharded entity cannot start yet. Members without rows never receive this.
     Delayed(Delay),
+    /// A sharded entity is paused. Members without rows never receive this.
+    Paused,
 }
 
 /// Why a sharded entity cannot start yet. This is part of the wire format: add new variants at the end.
@@ -60,4 +62,6 @@ pub(in crate::runtime) enum Delay {
     Waiting(String),
     /// Its last run has failed with this error.
     Failing(String),
+    /// It keeps crashing its member.
+    Quarantined,
 }

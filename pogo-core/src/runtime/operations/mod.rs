@@ -9,5 +9,6 @@ mod deploy_records;
 pub(super) mod mode_changes;
 pub(super) mod polled_list;
 pub(super) mod reachability;
+pub(super) mod rows;
 pub(super) mod shards;
 pub(super) mod snapshot;

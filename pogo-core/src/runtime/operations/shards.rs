@@ -19,6 +19,8 @@ use crate::{
 
 /// How often a member checks that the shards exist, for example after its store has lost data.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the forks of a kind are checked for the end of their retention.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the number of shards that a new kind gets on this backend.
@@ -84,23 +86,25 @@ async fn record_homes(
         }
     }
 
-    // A home is permanent, so a member that will be refused must not record one.
+    // A home stays until its retirement, so a member that will be refused must not record one.
     let stored = member.put_homes(&[]).await.map_err(|it| refusal(first, &it))?;
     check_unsharded_kinds(member, &stored)?;
 
     let homes = member.put_homes(&wishes).await.map_err(|it| refusal(first, &it))?;
-    let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or use a new name for the kind";
+    let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or move them to rows with a snapshot";
     let skipped = wishes.iter().find(|wish| homes.iter().all(|it| it.kind != wish.kind));
     skipped.map_or(Ok(homes), |it| Err(refusal(&it.kind, &reason)))
 }
 
-/// Keeps the homes and the shards of this member's kinds in place until it stops. This calls `Entity::configure`.
+/// Keeps the homes and the shards of this member's kinds in place until it stops, and expires their forks. This calls `Entity::configure`.
 pub(in crate::runtime) async fn maintain(
     member: Supervisor<()>,
     shards: NonZeroU16,
 ) -> Result<(), Stopped> {
     let mut session: Option<MemberId> = None;
+    let mut homes = Vec::new();
     let mut specs = Vec::new();
+    let mut next_expiry = member.clock().now().mono + EXPIRY_INTERVAL;
     // This release's placement replaces another only once, so that two releases do not take turns.
     let mut mode = StartMode::StartOrReplace;
 
@@ -108,7 +112,8 @@ pub(in crate::runtime) async fn maintain(
         let current = member.read(move |node| node.me().cloned()).await?;
         if session != current || session.is_none() {
             match record_homes(&member, shards).await {
-                Ok(homes) => {
+                Ok(stored) => {
+                    homes = stored;
                     specs = specs_of(&member, &homes);
                     session.clone_from(&current);
                 }
@@ -121,6 +126,14 @@ pub(in crate::runtime) async fn maintain(
         let is_complete = !specs.is_empty() && start_missing(&member, specs.clone(), mode).await?;
         if is_complete {
             mode = StartMode::Start;
+        }
+
+        let now = member.clock().now().mono;
+        if now >= next_expiry {
+            next_expiry = now + EXPIRY_INTERVAL;
+            for home in homes.iter().filter(|it| member.homes().leads(&it.kind)) {
+                member.expire_forks(home).await;
+            }
         }
 
         let delay = if is_complete { CHECK_INTERVAL } else { RETRY_DELAY };

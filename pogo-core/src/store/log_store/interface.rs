@@ -13,7 +13,7 @@ use super::{
 use crate::{
     id::{MemberId, MemberName},
     membership::{
-        ExpelOutcome, MembershipError, Storage,
+        DumpCursor, DumpPage, ExpelOutcome, MembershipError, Storage,
         rows::{RowRequest, RowResponse},
     },
     record::{Key, Stamp},
@@ -153,6 +153,15 @@ pub trait SessionRequests: LogStore {
         _request: RowRequest,
     ) -> Result<RowResponse, MembershipError> {
         Err(MembershipError::Unsupported { backend: Self::NAME, what: "sharded entities" })
+    }
+
+    /// Returns a page of a dump that has the rows too. Returns `None` if the scope has no rows, or if `cursor` belongs to
+    /// a dump without them.
+    async fn dump_with_rows(
+        _shared: &Shared<Self>,
+        _cursor: Option<&DumpCursor>,
+    ) -> Result<Option<DumpPage>, MembershipError> {
+        Ok(None)
     }
 
     /// Makes `link` the member's connection, which fences the writes of older ones.

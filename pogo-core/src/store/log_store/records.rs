@@ -137,7 +137,10 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
         cursor: Option<DumpCursor>,
         _quorum: Option<NonZeroU32>,
     ) -> Result<DumpPage, MembershipError> {
-        let page = dump::page(&self.shared, cursor).await?;
+        let page = match S::dump_with_rows(&self.shared, cursor.as_ref()).await? {
+            Some(page) => page,
+            None => dump::page(&self.shared, cursor).await?,
+        };
         S::check_read(&self.shared)?;
         Ok(page)
     }

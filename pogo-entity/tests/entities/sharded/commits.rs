@@ -99,8 +99,8 @@ impl Member {
             panic!("not a load")
         };
         let expected = Expected::Tag(Tag(7));
-        let row =
-            LoadedRow { expected, status: RowStatus::default(), contents: None, held_for: None };
+        let status = RowStatus::default();
+        let row = LoadedRow { expected, status, contents: None, held_for: None, is_closed: false };
         let loaded = RowResponse::Loaded { rows: vec![row; ids.len()], now: WallTime::default() };
         self.driver.route(id, Answer::Rows(loaded));
         confirm

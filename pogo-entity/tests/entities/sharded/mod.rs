@@ -1,16 +1,20 @@
 //! What only sharded entities do. The other modules repeat their tests with rows through `also_in_rows!`.
 
+mod backups;
 mod commits;
+mod crashes;
 mod data;
 mod faults;
 mod limits;
 mod moves;
+mod operations;
+mod rollouts;
 mod start_up;
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -32,6 +36,8 @@ use crate::{
 /// Counts the alarm handlers of all timers.
 #[derive(Default)]
 struct Alarms {
+    /// Makes the next handler hang.
+    hangs: AtomicBool,
     begun: AtomicUsize,
     ended: AtomicUsize,
 }
@@ -63,7 +69,8 @@ impl Timer {
 
     async fn alarm(&mut self, cx: &mut Context<Self>) {
         cx.shared().begun.fetch_add(1, Relaxed);
-        work(SECOND / 2).await;
+        work(if cx.shared().hangs.swap(false, Relaxed) { SECOND * 3_600 } else { SECOND / 2 })
+            .await;
         cx.shared().ended.fetch_add(1, Relaxed);
         self.add();
     }

@@ -4,11 +4,12 @@ use std::{fmt::Display, sync::Arc};
 
 use futures_util::StreamExt;
 use pogo_core::{
-    runtime::{ApplyOptions, Builder, MemoryOnly, RestoreOptions, Supervisor},
+    runtime::{ApplyOptions, Builder, MemoryOnly, Supervisor},
     shard,
     spec::{Args, ChildSpec, Exclusivity},
 };
 use pogo_entity::{Entity, EntityError, EntityKind, Handlers, Scan};
+use pogo_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
 use super::Timer;
@@ -116,9 +117,8 @@ async fn ordinary_child_may_have_an_id_like_that_of_a_shard() {
 }
 
 #[tokio::test]
-async fn requests_that_cannot_handle_rows_name_the_reason() {
+async fn requests_that_need_a_spec_or_would_stop_a_shard_name_the_reason() {
     let member = sharded("requests", "a").start().await.unwrap();
-    assert_refused(member.stream_snapshot().await, "sharded entities");
     add(&member, 1).await;
     let shard = shard::shard_id("timer", 0).unwrap();
     member.wait_running(&shard, MINUTE).await.unwrap();
@@ -126,28 +126,44 @@ async fn requests_that_cannot_handle_rows_name_the_reason() {
     let spec = ChildSpec::new::<EntityKind<Timer>>(1, &()).unwrap();
     assert_refused(member.start_child(spec.clone()).await, "sharded entity");
     assert_refused(member.apply_set("list", 1, vec![spec.clone()]).await, "sharded entity");
-    assert_refused(member.terminate_child(&spec.id).await, "sharded entity");
-    assert_refused(member.pause_child(&spec.id).await, "sharded entity");
-    assert_refused(member.restart_child(&spec.id).await, "sharded entity");
-    assert_refused(member.set_state(&spec.id, &5).await, "sharded entity");
-    assert_refused(member.save_snapshot().await, "sharded entities");
     assert_refused(member.terminate_child(&shard).await, "its entities need it");
     assert_refused(member.pause_child(&shard).await, "its entities need it");
 
-    assert!(member.why_unlisted(&spec.id).await.unwrap().unwrap().contains("is sharded"));
     assert_eq!(member.specs().await.unwrap(), []);
 
     let mut options = ApplyOptions::default();
     options.prune = true;
     let other = ChildSpec::new::<EntityKind<Configured<0>>>(1, &()).unwrap();
     member.apply(vec![other], &options).await.unwrap();
-
-    let source = builder("source", "a").kind(PlainTimer::kind()).start().await.unwrap();
-    add(&source, 2).await;
-    let snapshot = source.save_snapshot().await.unwrap();
-    let restored = member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| {}).await;
-    assert_refused(restored, "sharded entity");
     assert_eq!(add(&member, 1).await, 2);
+}
+
+#[tokio::test]
+async fn kind_is_retired_only_without_members_and_with_its_number() {
+    let member = sharded("retired", "a").start().await.unwrap();
+    for name in 0..30 {
+        add(&member, name).await;
+    }
+    let operator = builder("retired", "b").start().await.unwrap();
+    operator.ready().await.unwrap();
+    let kind = "timer".parse().unwrap();
+    assert_refused(operator.retire_kind(&kind, Some(30), drop).await, "the member a runs");
+
+    member.leave().await;
+    eventually("the member has left", MINUTE, || async {
+        let count = operator.members().await.unwrap().len();
+        if count == 1 { Ok(()) } else { Err(count) }
+    })
+    .await;
+    for confirmed in [None, Some(29)] {
+        assert_refused(operator.retire_kind(&kind, confirmed, drop).await, "deletes 30 entities");
+    }
+
+    operator.retire_kind(&kind, Some(30), drop).await.unwrap();
+    assert_refused(operator.retire_kind(&kind, Some(30), drop).await, "no sharded kind");
+
+    let plain = builder("retired", "c").kind(PlainTimer::kind()).start().await.unwrap();
+    assert_eq!(PlainTimer::named(&plain, 1).unwrap().add().within(MINUTE).await, Ok(1));
 }
 
 #[tokio::test]

@@ -2,13 +2,15 @@
 -- The requests for rows use neither the scope's lock nor the log. Tags reject late writes, so any connection of a session
 -- may send them. A result ends with the row with which its contents reach `in_bytes`.
 
--- Reads rows. The tag of a missing row is null, and so is the value of a tombstone.
+-- Reads rows. The tag of a missing row is null, and so is the value of a tombstone. If there is
+-- `in_new_tag`, the first row gets that tag beforehand.
 CREATE PROCEDURE pogo.load_rows_v2(
     in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
-    in_ids text[], in_confirm boolean, in_bytes bigint,
+    in_ids text[], in_confirm boolean, in_bytes bigint, in_new_tag bigint,
     INOUT out_epoch bigint DEFAULT 0, INOUT time_ms bigint DEFAULT NULL, INOUT out_tags bigint[] DEFAULT '{}',
     INOUT out_dues bigint[] DEFAULT '{}', INOUT out_flags integer[] DEFAULT '{}', INOUT out_strikes smallint[] DEFAULT '{}',
-    INOUT out_values bytea[] DEFAULT '{}', INOUT out_notes bytea[] DEFAULT '{}', INOUT held_ms bigint[] DEFAULT '{}'
+    INOUT out_values bytea[] DEFAULT '{}', INOUT out_notes bytea[] DEFAULT '{}', INOUT held_ms bigint[] DEFAULT '{}',
+    INOUT closed_kinds text[] DEFAULT '{}'
 ) LANGUAGE plpgsql AS $$
 DECLARE
     stored record;
@@ -16,6 +18,13 @@ DECLARE
 BEGIN
     CALL pogo.begin_v1(in_server);
     PERFORM pogo.check_session_v1(in_scope, in_generation, in_session, NULL);
+
+    IF in_new_tag IS NOT NULL THEN
+        UPDATE pogo.entity_rows SET tag = in_new_tag WHERE scope = in_scope AND id = in_ids[1] AND deleted_in IS NULL;
+    END IF;
+
+    -- This precedes the rows. If a kind is open here, they include all that its restore has written.
+    closed_kinds := ARRAY(SELECT kind FROM pogo.homes WHERE scope = in_scope AND is_closed);
 
     -- One statement reads the epoch and the rows, so that no purge comes between them.
     FOR stored IN

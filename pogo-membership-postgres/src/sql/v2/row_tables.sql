@@ -4,6 +4,8 @@ CREATE TABLE pogo.homes (
     scope  integer NOT NULL,
     kind   text COLLATE "C" NOT NULL,
     shards integer NOT NULL,
+    -- A restore is writing the rows, so no entity may run.
+    is_closed boolean NOT NULL DEFAULT false,
     PRIMARY KEY (scope, kind)
 ) WITH (vacuum_truncate = false);
 
@@ -55,6 +57,6 @@ FROM (
     UNION ALL
     SELECT scope, kind COLLATE "default", substr(id, length(kind) + 2), value
     FROM pogo.entity_rows
-    -- A deleted entity can still have keys and messages, but has no state.
-    WHERE encode(substr(value, 1, 32), 'escape') ~ '^[{]"entity_format":[0-9]+,"state":'
+    -- Forks have other ids. A deleted entity can still have keys and messages, but has no state.
+    WHERE starts_with(id, kind || '/') AND encode(substr(value, 1, 32), 'escape') ~ '^[{]"entity_format":[0-9]+,"state":'
 ) e JOIN (SELECT DISTINCT id, cluster, name FROM pogo.scopes) s ON s.id = e.scope;

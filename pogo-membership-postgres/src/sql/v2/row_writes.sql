@@ -3,21 +3,30 @@
 -- epoch in `in_epochs`. The ids are sorted, so that two batches cannot deadlock.
 --
 -- A change without a new tag only confirms. One with a tag and without notes writes a tombstone. A null value is kept.
+-- Only an import changes the rows of a closed kind.
 CREATE PROCEDURE pogo.commit_rows_v2(
     in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
     in_ids text[], in_kinds text[], in_shards bigint[], in_expected bigint[], in_epochs bigint[], in_tags bigint[],
     in_dues bigint[], in_flags bigint[], in_strikes bigint[], in_values bytea[], in_notes bytea[], in_holds_ms bigint[],
-    INOUT applied boolean[] DEFAULT '{}'
+    in_is_import boolean, INOUT applied boolean[] DEFAULT '{}'
 ) LANGUAGE plpgsql AS $$
 DECLARE
     tombstone_epoch bigint;
     inserted integer[] := '{}';
     refused integer;
+    closed_kinds text[];
 BEGIN
     CALL pogo.begin_v1(in_server);
     PERFORM pogo.check_session_v1(in_scope, in_generation, in_session, NULL);
 
+    closed_kinds := ARRAY(SELECT kind FROM pogo.homes WHERE scope = in_scope AND is_closed AND NOT in_is_import);
+
     FOR i IN 1 .. cardinality(in_ids) LOOP
+        IF in_kinds[i] = ANY (closed_kinds) THEN
+            applied := array_append(applied, false);
+            CONTINUE;
+        END IF;
+
         tombstone_epoch := NULL;
         IF in_tags[i] IS NOT NULL AND in_notes[i] IS NULL THEN
             -- Until an inserted tombstone commits, loads still miss the row. The lock keeps them in its epoch.

@@ -12,6 +12,7 @@ mod migrations;
 mod pooler;
 mod rows;
 mod server;
+mod sharded;
 #[cfg(target_os = "linux")]
 mod sharded_bench;
 mod tables;

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use super::{Local, Phase, exits::quarantine_until};
 use crate::{
-    id::BootId,
+    id::{BootId, RunId},
+    mutant::is_mutated,
     node::{
+        Output,
         child::{ChildView, Effect, state},
         cluster::MAX_EXTRA_DELAYS,
         wire::Measure,
     },
+    shard,
     time::Timestamp,
 };
 
@@ -22,6 +25,11 @@ pub(super) fn delay(
     waits: Option<Phase>,
     has_moved: bool,
 ) -> Option<Phase> {
+    // A delay would hit all entities of a shard. The host finds the culprit among them instead (R47).
+    if shard::is_shard(&local.spec) && !is_mutated("shard is delayed after crashes") {
+        return waits;
+    }
+
     let member = view.member;
     let now = member.now.mono;
     let crashes = &view.child.detail().crashes;
@@ -61,6 +69,18 @@ pub(super) fn delay(
     }
     local.failures.blame(&member.config.restart, why);
     Some(phase)
+}
+
+/// Tells the host if crashes are attributed to the shard whose `run` has just been started (R47).
+pub(super) fn report_suspected_shard(view: &mut ChildView<'_>, run: RunId) {
+    let Some(local) = view.child.local() else { return };
+    let crashes = &view.child.detail().crashes;
+    let is_suspect =
+        crashes.against(local.version) > 0 || crashes.suspicion(local.version).is_some();
+
+    if is_suspect && shard::is_shard(&local.spec) {
+        view.emit(Output::ShardSuspected { child: view.id.clone(), run });
+    }
 }
 
 /// Returns the end of a quarantine that starts now, and lasts at most for `limit`.

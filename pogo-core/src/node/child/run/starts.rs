@@ -218,6 +218,7 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     let inherited = state::inherit(view, run);
     let start = StartChild { child: view.id.clone(), run, spec, attempt, inherited, token };
     view.emit(Output::StartChild(start));
+    crashes::report_suspected_shard(view, run);
     view.emit_event(Event::RunStarted { id: view.id.clone(), run, attempt });
 }
 

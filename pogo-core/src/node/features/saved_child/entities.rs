@@ -68,6 +68,23 @@ pub(crate) struct SavedEntity {
     pub(crate) receivers: Vec<ChildId>,
 }
 
+fn outbox_of(checkpoint: &[u8]) -> Vec<Route> {
+    if checkpoint.starts_with(PLAIN_PREFIX) {
+        return Vec::new();
+    }
+    serde_json::from_slice::<Checkpoint>(checkpoint).unwrap_or_default().outbox
+}
+
+fn count_effects(outbox: &[Route]) -> usize {
+    let effects = outbox.iter().filter(|it| it.to.effect.as_ref().is_some_and(|it| it != PARKED));
+    effects.map(|it| it.channel.items.len()).sum()
+}
+
+/// Returns the number of effects in the outbox of an entity's checkpoint.
+pub(crate) fn pending_effects(checkpoint: &[u8]) -> usize {
+    count_effects(&outbox_of(checkpoint))
+}
+
 /// Returns whether a state record has the checkpoint of an entity.
 pub(crate) fn is_entity_state(record: &Record) -> bool {
     super::state_json(record).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
@@ -138,17 +155,11 @@ impl SavedChild {
     pub(crate) fn entity(&self) -> Option<SavedEntity> {
         let entry = Entry::read(self.state.as_ref()?)?;
         let json = entry.state().filter(|it| it.starts_with(CHECKPOINT_PREFIX))?;
-        let Checkpoint { outbox } = if json.starts_with(PLAIN_PREFIX) {
-            Checkpoint::default()
-        } else {
-            serde_json::from_slice(&json).unwrap_or_default()
-        };
-        let effects =
-            outbox.iter().filter(|it| it.to.effect.as_ref().is_some_and(|it| it != PARKED));
+        let outbox = outbox_of(&json);
         Some(SavedEntity {
             has_outbox: !outbox.is_empty(),
             has_alarm: entry.alarm.is_some_and(|it| it.at.is_some()),
-            effects: effects.map(|it| it.channel.items.len()).sum(),
+            effects: count_effects(&outbox),
             receivers: outbox.into_iter().filter_map(|it| Some(it.to.entity?.id)).collect(),
             kind: entry.kind,
         })

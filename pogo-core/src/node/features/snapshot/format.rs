@@ -1,14 +1,16 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
 //! The manifests of declared sets, the alarms, the [`Origin`] and the [`Coverage`] follow the other content. Older files end before any of them.
+//! A file with sharded entities has the line `pogo snapshot 2`. Its [`SavedHome`]s and the chunks of its rows precede that content.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
 use std::{collections::BTreeMap, fmt};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{SavedChild, is_runnable};
+use super::{SavedChild, SavedHome, SavedRow, is_runnable};
 use crate::{
     history::StateRecord,
     id::{ChildId, MemberName, SetName},
@@ -20,9 +22,11 @@ use crate::{
 
 pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
 pub(crate) const VERSION: &[u8] = b"1\n";
+/// Older releases skip what they do not know, so a file with rows needs a version that they refuse.
+pub(crate) const VERSION_WITH_ROWS: &[u8] = b"2\n";
 
 /// A backend-independent copy of one scope: specs, child state, alarms, marks of stopped and finished
-/// children, declared sets, cordons and the fencing epoch.
+/// children, sharded entities, declared sets, cordons and the fencing epoch.
 ///
 /// It contains the children's arguments and state, which may include secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -40,6 +44,10 @@ pub struct ClusterSnapshot {
     pub(crate) origin: Option<Origin>,
     /// Only a snapshot with an origin can store it.
     pub(crate) coverage: Coverage,
+    /// The sharded kinds that have rows.
+    pub(crate) homes: Vec<SavedHome>,
+    /// Each chunk has consecutive [`SavedRow`]s, sorted by id.
+    pub(crate) rows: Vec<Bytes>,
 }
 
 /// Whether a snapshot has all children of its scope.
@@ -67,8 +75,11 @@ pub(crate) struct Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SnapshotSummary {
-    /// Children that exist after a restore, including paused and idle ones.
+    /// Children that exist after a restore, including paused and idle ones, and sharded entities.
     pub children: usize,
+    /// Those of them that are sharded entities.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub sharded: usize,
     /// Children with a checkpoint or handed-over state.
     pub with_state: usize,
     /// Children that have had a checkpoint which could not be found. It is still missing after a restore.
@@ -88,6 +99,11 @@ pub struct SnapshotSummary {
     /// Whether a restore was unfinished at the save. The snapshot may then lack children, and must not replace a backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub during_restore: bool,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+pub(crate) const fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// The reason why bytes cannot be read as a [`ClusterSnapshot`].
@@ -115,10 +131,20 @@ impl ClusterSnapshot {
     /// Encodes the snapshot in a versioned format with a checksum. It is not encrypted.
     pub fn to_bytes(&self) -> Vec<u8> {
         let Self { epoch, running, cordons, children, .. } = self;
-        let mut bytes = [MAGIC, VERSION, &encode(&(epoch, running, cordons, children))].concat();
+        let mut bytes = self.header(self.rows.len());
+        bytes.extend(self.rows.iter().flat_map(encode));
+        bytes.extend(encode(&(epoch, running, cordons, children)));
         bytes.extend(self.appendix());
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes
+    }
+
+    /// Encodes what precedes the first of these `chunks` of rows.
+    pub(crate) fn header(&self, chunks: usize) -> Vec<u8> {
+        if chunks == 0 {
+            return [MAGIC, VERSION].concat();
+        }
+        [MAGIC, VERSION_WITH_ROWS, &encode(&(&self.homes, chunks))].concat()
     }
 
     /// Encodes the parts that follow the children. Earlier releases skip those that they do not know.
@@ -150,8 +176,14 @@ impl ClusterSnapshot {
         if xxh3_64(checked) != u64::from_le_bytes(*checksum) {
             return Err(Damaged);
         }
-        let content = checked.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(VERSION));
-        let mut decoder = postcard::Deserializer::from_bytes(content.ok_or(UnknownVersion)?);
+        let versioned = checked.strip_prefix(MAGIC).ok_or(Damaged)?;
+        let ((homes, rows), content) = match versioned.strip_prefix(VERSION_WITH_ROWS) {
+            Some(content) => postcard::take_from_bytes(content).or(Err(Damaged))?,
+            None => {
+                ((Vec::new(), Vec::new()), versioned.strip_prefix(VERSION).ok_or(UnknownVersion)?)
+            }
+        };
+        let mut decoder = postcard::Deserializer::from_bytes(content);
         let (epoch, running, cordons, children) =
             Deserialize::deserialize(&mut decoder).or(Err(Damaged))?;
         let mut rest = decoder.finalize().or(Err(Damaged))?;
@@ -159,7 +191,9 @@ impl ClusterSnapshot {
         let alarms = take_optional(&mut rest)?.unwrap_or_default();
         let origin = take_optional(&mut rest)?;
         let coverage = take_optional(&mut rest)?.unwrap_or_default();
-        let snapshot = Self { epoch, running, cordons, children, sets, alarms, origin, coverage };
+        let snapshot =
+            Self { epoch, running, cordons, children, sets, alarms, origin, coverage, homes, rows };
+        snapshot.rows.iter().try_for_each(|chunk| SavedRow::split(chunk).map(drop))?;
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });
         }
@@ -170,10 +204,12 @@ impl ClusterSnapshot {
     pub fn summary(&self) -> SnapshotSummary {
         let children = self.children.iter().filter(|it| is_runnable(&it.spec)).count();
         let missing_state = self.children.iter().filter(|it| it.is_state_missing()).count();
+        let with_record = self.children.iter().filter(|it| it.state.is_some()).count();
+        let sharded = self.homes.iter().map(|it| it.rows).sum();
         SnapshotSummary {
-            children,
-            with_state: self.children.iter().filter(|it| it.state.is_some()).count()
-                - missing_state,
+            children: children + sharded,
+            sharded,
+            with_state: with_record - missing_state + sharded,
             missing_state,
             ended: self.children.len() - children,
             running: self.running,
@@ -238,7 +274,7 @@ mod tests {
         assert_eq!((snapshot.summary().epoch, snapshot.summary().ended), (Some(7), 1));
         assert_eq!(snapshot.to_bytes(), file(VERSION));
         assert_eq!(
-            ClusterSnapshot::from_bytes(&file(b"2\n")),
+            ClusterSnapshot::from_bytes(&file(b"3\n")),
             Err(SnapshotFormatError::UnknownVersion)
         );
     }

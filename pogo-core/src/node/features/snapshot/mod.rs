@@ -4,11 +4,15 @@
 
 mod format;
 mod replacement;
+mod saved_row;
 mod state_choice;
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
-pub(crate) use self::format::{Coverage, MAGIC, Origin, VERSION, is_readable};
+pub(crate) use self::format::{
+    Coverage, MAGIC, Origin, VERSION, VERSION_WITH_ROWS, is_readable, is_zero,
+};
 pub(crate) use self::replacement::{HOLD_TIME, NewState, Obstacle, Source, Subject};
+pub(crate) use self::saved_row::{SavedHome, SavedRow};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 pub(crate) use super::saved_child::{
@@ -16,7 +20,7 @@ pub(crate) use super::saved_child::{
     dump_plan::{DumpPlan, SavedKey, is_cordon},
     entities::{
         SavedEntity, adapted_spec, held_spec, is_entity_state, live_spec, on_demand_spec,
-        released_spec,
+        pending_effects, released_spec,
     },
     is_runnable, state_json,
 };
@@ -33,6 +37,7 @@ use crate::{
         wire::{EPOCH_KEY, member_key},
     },
     record::{Key, Record, Stage, Stamp, Version},
+    shard,
     spec::ChildSpec,
 };
 
@@ -78,13 +83,19 @@ impl Inspect<'_> {
         children.map(|(id, it)| (id.clone(), it.stored().has_state())).collect()
     }
 
-    /// Returns the number of children that should run and have an instance.
+    /// Returns the number of children that should run and have an instance, apart from shards.
     pub(crate) fn count_held(self) -> usize {
         self.node()
             .children
             .iter()
-            .filter(|(_, it)| it.live_spec().is_some() && it.has_instance())
+            .filter(|(_, it)| it.has_instance())
+            .filter(|(_, it)| it.live_spec().is_some_and(|(spec, _)| !shard::is_shard(spec)))
             .count()
+    }
+
+    /// Returns how long this member retains a fork.
+    pub(crate) const fn retention(self) -> std::time::Duration {
+        self.node().config.retention
     }
 
     /// Returns whether the cluster already has a child with exactly this spec.

@@ -80,6 +80,7 @@ pub(super) fn rejection(id: &ChildId, kind: Option<&'static str>, why: Unread) -
         Unread::Delayed(delay) => return AttemptError::Delayed(delay),
         Unread::OtherKind => CallError::OtherKind { id, kind: kind.unwrap_or_default() },
         Unread::Busy => CallError::Busy { id },
+        Unread::Paused => CallError::Paused { id },
         Unread::Illegible(reason) => CallError::Illegible { id, reason },
     })
 }

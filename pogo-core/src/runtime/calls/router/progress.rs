@@ -10,6 +10,7 @@ use std::{
 
 use super::lock;
 use crate::{
+    host::trials::QUARANTINE_REASON,
     id::ChildId,
     node::{ChildInfo, Status},
     runtime::{
@@ -48,13 +49,12 @@ impl Progress {
 
     /// Remembers why the sharded entity `id` has not started.
     pub(super) fn note_delay(&self, id: &ChildId, delay: Delay) {
-        match delay {
-            Delay::Waiting(reason) => self.set_wait_reason(reason),
-            Delay::Failing(reason) => {
-                let error = CallError::Failing { id: id.clone(), reason, is_quarantined: false };
-                *lock(&self.failure) = Some(error);
-            }
-        }
+        let (reason, is_quarantined) = match delay {
+            Delay::Waiting(reason) => return self.set_wait_reason(reason),
+            Delay::Failing(reason) => (reason, false),
+            Delay::Quarantined => (QUARANTINE_REASON.to_owned(), true),
+        };
+        *lock(&self.failure) = Some(CallError::Failing { id: id.clone(), reason, is_quarantined });
     }
 
     pub(super) fn note_wake(&self) {

@@ -25,6 +25,12 @@ pub struct KindActivity {
     pub busiest: BTreeMap<ChildId, EntityLoad>,
     /// The finished steps that had turns. Each comes with the milliseconds since its middle, so clocks need not agree.
     pub history: Vec<(u64, Rates)>,
+    /// The number of running entities, if the kind is sharded.
+    #[serde(default)]
+    pub running_rows: u64,
+    /// The number of running entities of all sharded kinds, and their limit, if the kind is sharded.
+    #[serde(default)]
+    pub places: Option<(u64, u64)>,
 }
 
 /// The load of one entity within the [`WINDOW`].

@@ -1,6 +1,9 @@
 //! Encodes and decodes the snapshot format one item at a time.
 
-use std::io::{self, Read, Seek, SeekFrom};
+use std::{
+    io::{self, Read, Seek, SeekFrom},
+    ops::Range,
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
@@ -9,7 +12,7 @@ use crate::{
     node::features::snapshot::{
         ClusterSnapshot, MAGIC,
         SnapshotFormatError::{self, Damaged, NotASnapshot, UnknownVersion},
-        VERSION,
+        VERSION, VERSION_WITH_ROWS,
     },
     store::encode,
 };
@@ -27,12 +30,15 @@ impl ClusterSnapshot {
     /// # Errors
     /// Returns [`SnapshotFormatError`] if no snapshot that this release can read begins with `start`.
     pub fn check_header(start: &[u8]) -> Result<(), SnapshotFormatError> {
-        let mut pairs = MAGIC.iter().chain(VERSION).zip(start);
-        match pairs.position(|(expected, found)| expected != found) {
-            None => Ok(()),
-            Some(at) if at < MAGIC.len() => Err(NotASnapshot),
-            Some(_) => Err(UnknownVersion),
+        let agrees =
+            |expected: &[u8], found: &[u8]| expected.iter().zip(found).all(|(a, b)| a == b);
+        if !agrees(MAGIC, start) {
+            return Err(NotASnapshot);
         }
+
+        let version = start.get(MAGIC.len()..).unwrap_or_default();
+        let is_known = agrees(VERSION, version) || agrees(VERSION_WITH_ROWS, version);
+        if is_known { Ok(()) } else { Err(UnknownVersion) }
     }
 }
 
@@ -40,17 +46,21 @@ pub(super) fn invalid(error: SnapshotFormatError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// Produces the parts of a file: the head, one item per child, and the tail.
+/// Produces the parts of a file: the header, one item per chunk of rows, the head, one item per child, and the tail.
 pub(super) struct Encoder(Xxh3Default);
 
 impl Encoder {
-    /// Returns the head of a file with `count` children. The children in `outline` are ignored.
-    pub(super) fn begin(outline: &ClusterSnapshot, count: usize) -> (Self, Vec<u8>) {
-        let fields = encode(&(&outline.epoch, outline.running, &outline.cordons, count));
-        let head = [MAGIC, VERSION, fields.as_slice()].concat();
+    /// Returns the header of a file with this many `chunks`. The rows and children in `outline` are ignored.
+    pub(super) fn begin(outline: &ClusterSnapshot, chunks: usize) -> (Self, Vec<u8>) {
+        let header = outline.header(chunks);
         let mut checksum = Xxh3Default::new();
-        checksum.update(&head);
-        (Self(checksum), head)
+        checksum.update(&header);
+        (Self(checksum), header)
+    }
+
+    /// Returns what precedes the first of `count` children.
+    pub(super) fn head(&mut self, outline: &ClusterSnapshot, count: usize) -> Vec<u8> {
+        self.item(&(&outline.epoch, outline.running, &outline.cordons, count))
     }
 
     pub(super) fn item(&mut self, item: &impl Serialize) -> Vec<u8> {
@@ -82,6 +92,13 @@ impl Extent {
         Self { offset, len: item.len(), hash: xxh3_64(item) }
     }
 
+    /// Returns the extent of the `part` of a byte string, which is the item at this extent.
+    pub(super) fn part(self, string: &[u8], part: Range<usize>) -> Option<Self> {
+        // The item begins with the string's length.
+        let start = self.len.checked_sub(string.len())? + part.start;
+        Some(Self::of(self.offset + start as u64, string.get(part)?))
+    }
+
     /// Reads the item again. Fails if its bytes have changed.
     pub(super) fn read<T: DeserializeOwned>(
         self,
@@ -108,6 +125,7 @@ pub(super) struct Decoder<'a, R> {
     /// The number of bytes between the buffer and the checksum.
     unread: u64,
     checksum: Xxh3Default,
+    pub(super) has_rows: bool,
 }
 
 impl<'a, R: Read + Seek> Decoder<'a, R> {
@@ -126,7 +144,8 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
             len.checked_sub(offset + CHECKSUM_BYTES as u64).ok_or_else(|| invalid(Damaged))?;
         let mut checksum = Xxh3Default::new();
         checksum.update(&header);
-        Ok(Self { source, buffer: Vec::new(), used: 0, offset, unread, checksum })
+        let has_rows = header.ends_with(VERSION_WITH_ROWS);
+        Ok(Self { source, buffer: Vec::new(), used: 0, offset, unread, checksum, has_rows })
     }
 
     pub(super) fn item<T: DeserializeOwned>(&mut self) -> io::Result<(T, Extent)> {

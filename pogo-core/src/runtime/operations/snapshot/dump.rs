@@ -2,10 +2,16 @@
 //!
 //! The whole dump is read before any of it is returned. A slow reader therefore cannot outlast the history of a store.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
+
+use bytes::Bytes;
 
 use super::{
     RETRY_INTERVAL, SnapshotError, batches, marker,
+    row_dump::DumpedRows,
     spool::{Slot, Spool},
 };
 use crate::{
@@ -21,12 +27,15 @@ use crate::{
 
 /// How often a dump is begun before the save reads one child after another.
 const ATTEMPTS: usize = 3;
+/// States stay in memory up to this total size in bytes.
+const SPOOL_ABOVE: usize = 16 << 20;
 
-/// The children of a complete dump.
+/// The children and rows of a complete dump.
 pub(super) struct Dump {
     plan: DumpPlan,
     spool: Spool,
     batches: VecDeque<Vec<DumpedChild>>,
+    rows: DumpedRows,
     /// The number of children.
     pub(super) count: usize,
     /// Why the children that have been returned are not exact, if there is a reason.
@@ -37,15 +46,15 @@ pub(super) struct Dump {
 struct DumpedChild {
     id: ChildId,
     spec: Record,
-    state: Option<Slot>,
+    state: Option<Slot<Record>>,
 }
 
 /// The result of the pages so far.
-#[derive(Default)]
 struct Pages {
     spool: Spool,
+    rows: DumpedRows,
     specs: BTreeMap<ChildId, Record>,
-    states: BTreeMap<ChildId, Slot>,
+    states: BTreeMap<ChildId, Slot<Record>>,
     cordons: BTreeMap<MemberName, Record>,
     sets: BTreeMap<SetName, Record>,
     has_marker: bool,
@@ -71,8 +80,17 @@ impl From<MembershipError> for Failure {
     }
 }
 
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Permanent(format!(
+            "the member cannot store the states in its temporary directory ({error}): start it with TMPDIR set to a \
+             directory with enough space"
+        ))
+    }
+}
+
 impl Dump {
-    /// Reads a dump, and replaces the cordons and sets of `outline` with its own. The inner error is the reason why the save
+    /// Reads a dump, and replaces the cordons, sets and homes of `outline` with its own. The inner error is the reason why the save
     /// cannot be exact. Unless `may_spool` is set, all states stay in memory.
     pub(super) async fn read(
         member: &Supervisor<()>,
@@ -90,8 +108,11 @@ impl Dump {
             )]
             let plan = member.read(|node| node.dump_plan()).await?;
             match Pages::read(member, plan, may_spool).await {
-                Ok(pages) => return Ok(Ok(pages.finish(plan, outline))),
-                Err(Failure::Transient(_)) if attempt < ATTEMPTS => attempt += 1,
+                Ok(pages) if pages.rows.covers(&member.stored_homes().await?) => {
+                    return Ok(Ok(pages.finish(plan, outline)));
+                }
+                Ok(_) | Err(Failure::Transient(_)) if attempt < ATTEMPTS => attempt += 1,
+                Ok(_) => return Ok(Err("the backend's dump has no rows".to_owned())),
                 Err(Failure::Transient(reason) | Failure::Permanent(reason)) => {
                     return Ok(Err(reason));
                 }
@@ -99,6 +120,19 @@ impl Dump {
             }
             member.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
         }
+    }
+
+    /// Returns the number of chunks of rows that have not been returned.
+    pub(super) fn chunks(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Returns the next chunk of rows, or `None` at the end. It is cancel safe.
+    pub(super) async fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.rows
+            .next_chunk()
+            .await
+            .map_err(|error| SnapshotError::File { reason: error.to_string() })
     }
 
     /// Returns the next children in the order of their ids, or `None` at the end. It is cancel safe.
@@ -123,7 +157,15 @@ impl Pages {
         plan: DumpPlan,
         may_spool: bool,
     ) -> Result<Self, Failure> {
-        let mut pages = Self::default();
+        let mut pages = Self {
+            spool: Spool::above(SPOOL_ABOVE),
+            rows: DumpedRows::new(member.clock().now().wall, may_spool),
+            specs: BTreeMap::new(),
+            states: BTreeMap::new(),
+            cordons: BTreeMap::new(),
+            sets: BTreeMap::new(),
+            has_marker: false,
+        };
         let mut cursor = None;
         loop {
             let answer = member.ask_backend(MembershipRequest::Dump(cursor, plan.quorum)).await?;
@@ -135,6 +177,8 @@ impl Pages {
                 break;
             }
         }
+
+        pages.rows.close_chunk().await?;
         match pages.entity_without_spec().filter(|_| !plan.has_store) {
             Some(id) => Err(Failure::Transient(format!("{id:?} has a state, but no spec yet"))),
             None => Ok(pages),
@@ -142,6 +186,8 @@ impl Pages {
     }
 
     async fn add(&mut self, page: DumpPage, may_spool: bool) -> Result<(), Failure> {
+        self.rows.add(page.homes, page.rows).await?;
+
         let mut states = BTreeMap::new();
         for (key, record) in page.records {
             match SavedKey::parse(&key) {
@@ -162,14 +208,10 @@ impl Pages {
                 None => {}
             }
         }
-        let (ids, records): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+        let (ids, records): (Vec<_>, Vec<Record>) = states.into_iter().unzip();
         let slots = if may_spool {
-            self.spool.store(records).await.map_err(|error| {
-                Failure::Permanent(format!(
-                    "the member cannot store the states in its temporary directory ({error}): start it with TMPDIR set to a \
-                     directory with enough space"
-                ))
-            })?
+            let bytes = records.iter().filter_map(|it| it.value.as_ref()).map(Bytes::len).sum();
+            self.spool.store(records, bytes).await?
         } else {
             records.into_iter().map(Slot::InMemory).collect()
         };
@@ -190,11 +232,20 @@ impl Pages {
         }
         outline.cordons = self.cordons.into_iter().collect();
         outline.sets = self.sets.into_iter().collect();
+        outline.homes = self.rows.take_homes(&mut self.specs);
+
         let child = |(id, spec)| DumpedChild { state: self.states.remove(&id), id, spec };
         let children: Vec<_> = self.specs.into_iter().map(child).collect();
         let batches = batches(&children, |it| it.state.is_some());
         let batches = batches.into_iter().map(Vec::from).collect();
-        Dump { plan, spool: self.spool, batches, count: children.len(), obstacle: None }
+        Dump {
+            plan,
+            spool: self.spool,
+            batches,
+            rows: self.rows,
+            count: children.len(),
+            obstacle: None,
+        }
     }
 }
 

@@ -5,20 +5,42 @@ use std::{
     io::{self, Read, Seek, Write},
 };
 
-use super::codec::{Decoder, Encoder, Extent, invalid};
-use crate::node::features::snapshot::{
-    ClusterSnapshot, Coverage, SavedChild, SavedEntity, SnapshotFormatError, SnapshotSummary,
-    is_readable, is_runnable,
+use bytes::Bytes;
+
+use super::{
+    codec::{Decoder, Encoder, Extent, invalid},
+    spool::Slot,
 };
+use crate::node::features::snapshot::{
+    ClusterSnapshot, Coverage, SavedChild, SavedEntity, SavedRow, SnapshotFormatError,
+    SnapshotSummary, is_readable, is_runnable,
+};
+use crate::record::Record;
 
 /// A verified snapshot file. Unlike a [`ClusterSnapshot`], it reads each child's state only when that is needed.
 ///
 /// Pass it to [`Supervisor::restore_snapshot_file`](crate::runtime::Supervisor::restore_snapshot_file).
 pub struct SnapshotFile<R> {
     pub(super) source: R,
-    /// Everything except the children.
+    /// Everything except the children and the rows.
     pub(super) outline: ClusterSnapshot,
     pub(super) children: Vec<IndexedChild>,
+    /// The chunks of rows. Those of a selection are in memory.
+    pub(super) rows: Vec<Slot<Bytes>>,
+    /// Reads a chunk. `select` needs that, and has no bound on `R`.
+    pub(super) read_chunk: fn(Slot<Bytes>, &mut R) -> io::Result<Bytes>,
+    /// Why `select` could not read the rows. The next use of the file fails with that.
+    pub(super) failure: Option<io::Error>,
+}
+
+/// Where the state of a saved child is.
+#[derive(Clone)]
+pub(super) enum Location {
+    Memory(Option<Record>),
+    /// The file has the whole child here.
+    Child(Extent),
+    /// The file has the row here, from which the child is built.
+    Row(Extent),
 }
 
 /// A child without its state.
@@ -30,26 +52,36 @@ pub(super) struct IndexedChild {
     pub(super) has_state: bool,
     pub(super) is_paused_or_ended: bool,
     pub(super) entity: Option<SavedEntity>,
-    /// The position of the whole child, if it has a state record in a file.
-    extent: Option<Extent>,
-    is_state_missing: bool,
+    location: Location,
+    pub(super) is_state_missing: bool,
 }
 
 impl IndexedChild {
-    pub(super) fn new(child: &SavedChild, extent: Option<Extent>) -> Self {
+    /// Without a `location`, the state stays in memory.
+    pub(super) fn new(child: &SavedChild, location: Option<Location>) -> Self {
+        let location = location.filter(|_| child.state.is_some());
         Self {
             stateless: SavedChild { id: child.id.clone(), spec: child.spec.clone(), state: None },
             largest_value: child.largest_value(),
             has_state: child.state.is_some(),
             is_paused_or_ended: child.is_paused_or_ended(),
             entity: child.entity(),
-            extent: extent.filter(|_| child.state.is_some()),
+            location: location.unwrap_or_else(|| Location::Memory(child.state.clone())),
             is_state_missing: child.is_state_missing(),
         }
     }
 
     pub(super) fn load(&self, source: &mut (impl Read + Seek)) -> io::Result<SavedChild> {
-        self.extent.map_or_else(|| Ok(self.stateless.clone()), |it| it.read(source))
+        match &self.location {
+            Location::Memory(state) => {
+                Ok(SavedChild { state: state.clone(), ..self.stateless.clone() })
+            }
+            Location::Child(extent) => extent.read(source),
+            Location::Row(extent) => {
+                let child = extent.read::<SavedRow>(source)?.with_spec(self.stateless.spec.clone());
+                child.ok_or_else(|| invalid(SnapshotFormatError::Damaged))
+            }
+        }
     }
 }
 
@@ -61,6 +93,15 @@ impl<R: Read + Seek> SnapshotFile<R> {
     /// [`InvalidData`](io::ErrorKind::InvalidData) and contains a [`SnapshotFormatError`].
     pub fn open(mut source: R) -> io::Result<Self> {
         let mut decoder = Decoder::begin(&mut source)?;
+        let (homes, chunks) =
+            if decoder.has_rows { decoder.item()?.0 } else { (Vec::new(), 0_usize) };
+        let mut rows = Vec::new();
+        for _ in 0..chunks {
+            let (chunk, extent) = decoder.item::<Bytes>()?;
+            SavedRow::split(&chunk).map_err(invalid)?;
+            rows.push(Slot::InFile(extent));
+        }
+
         let ((epoch, running), _) = decoder.item()?;
         let cordons = decoder.list()?;
         let (count, _) = decoder.item::<usize>()?;
@@ -71,7 +112,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
             if unreadable.is_none() && !is_readable(&child) {
                 unreadable = Some(child.id.clone());
             }
-            children.push(IndexedChild::new(&child, Some(extent)));
+            children.push(IndexedChild::new(&child, Some(Location::Child(extent))));
         }
         let sets = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
@@ -92,8 +133,10 @@ impl<R: Read + Seek> SnapshotFile<R> {
             alarms,
             origin,
             coverage,
+            homes,
+            rows: Vec::new(),
         };
-        Ok(Self { source, outline, children })
+        Ok(Self { source, outline, children, rows, read_chunk: Slot::read, failure: None })
     }
 
     /// Writes the snapshot, or the [selected](Self::select) part of it, with blocking I/O.
@@ -101,9 +144,18 @@ impl<R: Read + Seek> SnapshotFile<R> {
     /// # Errors
     /// Returns an error if a read or write fails, or if the file has changed since it was opened.
     pub fn write_to(&mut self, target: impl Write) -> io::Result<()> {
+        if let Some(error) = &self.failure {
+            return Err(io::Error::new(error.kind(), error.to_string()));
+        }
+
         let mut target = io::BufWriter::new(target);
-        let (mut encoder, head) = Encoder::begin(&self.outline, self.children.len());
-        target.write_all(&head)?;
+        let (mut encoder, header) = Encoder::begin(&self.outline, self.rows.len());
+        target.write_all(&header)?;
+        for chunk in &self.rows {
+            target.write_all(&encoder.item(&chunk.clone().read(&mut self.source)?))?;
+        }
+
+        target.write_all(&encoder.head(&self.outline, self.children.len()))?;
         for child in &self.children {
             target.write_all(&encoder.item(&child.load(&mut self.source)?))?;
         }
@@ -118,12 +170,13 @@ impl<R> SnapshotFile<R> {
         let children = self.children.iter().filter(|it| is_runnable(&it.stateless.spec)).count();
         let missing_state = self.children.iter().filter(|it| it.is_state_missing).count();
         let with_record = self.children.iter().filter(|it| it.has_state).count();
+        let outline = self.outline.summary();
         SnapshotSummary {
-            children,
-            with_state: with_record - missing_state,
+            children: children + outline.sharded,
+            with_state: with_record - missing_state + outline.sharded,
             missing_state,
             ended: self.children.len() - children,
-            ..self.outline.summary()
+            ..outline
         }
     }
 

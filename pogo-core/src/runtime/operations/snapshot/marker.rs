@@ -69,7 +69,8 @@ impl<B> Supervisor<B> {
     /// Accepts the result of an interrupted restore, so that the status and saves no longer report it. Returns `false` if
     /// no restore was unfinished.
     ///
-    /// This changes no child, and does not stop a restore that is still running.
+    /// This changes no child, and does not stop a restore of children that is still running. Sharded entities run again, with
+    /// the rows that have been restored so far.
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped, or if a request keeps failing for 30 s.
@@ -78,7 +79,8 @@ impl<B> Supervisor<B> {
     /// If the future is dropped, the restore may or may not be abandoned.
     pub async fn abandon_restore(&self) -> Result<bool, SnapshotError> {
         let marker = self.read_marker().await?.filter(|it| it.value.is_some());
-        let Some(marker) = marker else { return Ok(false) };
+        let was_closed = self.open_kinds().await?;
+        let Some(marker) = marker else { return Ok(was_closed) };
 
         let puts = [removal(marker.stamp.version)];
         self.retrying(|| self.put_records(&puts)).await?;

@@ -3,18 +3,15 @@
 //! A first pass writes the states of all children that the cluster lacks. If a message or a client then creates such a child,
 //! it inherits the saved state. A second pass plans each child again, and writes the specs by [`Phase`].
 
-use std::{
-    collections::BTreeSet,
-    io::{self, Read, Seek},
-    sync::{Arc, Mutex},
-};
+use std::collections::BTreeSet;
 
 use super::{
-    SnapshotError, batches, blocking,
+    SnapshotError, batches,
     file::IndexedChild,
     recreated::Recreated,
     restore::{RestoreOptions, RestoreReport},
     revival::without_outdated_schedule,
+    source::Source,
     target::Target,
     unavailable,
 };
@@ -33,22 +30,10 @@ use crate::{
         },
     },
     record::Record,
-    store::lock,
 };
 
 /// How often a child is planned again if its records change between the read and the write.
 const ATTEMPTS: usize = 4;
-
-pub(super) trait ReadSeek: Read + Seek + Send {}
-
-impl<T: Read + Seek + Send> ReadSeek for T {}
-
-/// Where the saved states are.
-pub(super) enum Source<'a> {
-    /// The whole children, in the order of the index.
-    Memory(&'a [SavedChild]),
-    File(Arc<Mutex<Box<dyn ReadSeek>>>),
-}
 
 /// The order of the second pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +75,7 @@ pub(super) struct Merge<'a> {
     pub(super) target: &'a Target,
     pub(super) outline: &'a ClusterSnapshot,
     pub(super) children: &'a [IndexedChild],
-    pub(super) source: Source<'a>,
+    pub(super) source: &'a Source,
     pub(super) options: RestoreOptions,
     pub(super) report: RestoreReport,
     pub(super) first_pass: FirstPass,
@@ -162,18 +147,7 @@ impl<'a> Merge<'a> {
 
     async fn load(&self, batch: &[usize]) -> Result<Vec<Loaded<'a>>, SnapshotError> {
         let indexed: Vec<_> = batch.iter().filter_map(|at| self.children.get(*at)).collect();
-        let saved: Vec<_> = match &self.source {
-            Source::Memory(all) => batch.iter().filter_map(|at| all.get(*at)).cloned().collect(),
-            Source::File(file) => {
-                let file = Arc::clone(file);
-                let owned: Vec<IndexedChild> = indexed.iter().copied().cloned().collect();
-                let load = move || -> io::Result<_> {
-                    owned.iter().map(|it| it.load(&mut *lock(&file))).collect()
-                };
-                let loaded = blocking(load).await;
-                loaded.map_err(|error| SnapshotError::File { reason: error.to_string() })?
-            }
-        };
+        let saved = self.source.children(indexed.iter().copied().cloned().collect()).await?;
         let both = indexed.into_iter().zip(saved);
         Ok(both.map(|(indexed, saved)| Loaded { indexed, saved }).collect())
     }

@@ -14,10 +14,13 @@ mod quorum;
 mod recreated;
 pub(in crate::runtime) mod restore;
 mod revival;
-mod rows;
+mod row_dump;
+mod row_import;
+mod row_targets;
 pub(in crate::runtime) mod scan;
 mod seal;
 mod selection;
+mod source;
 mod spool;
 pub(in crate::runtime) mod state;
 mod target;
@@ -145,12 +148,12 @@ impl<B> Supervisor<B> {
     }
 
     /// Fails with a transient error unless the local copy of the cluster state is being updated.
-    async fn check_synced(&self) -> Result<Capabilities, SnapshotError> {
+    pub(super) async fn check_synced(&self) -> Result<Capabilities, SnapshotError> {
         let unsynced = || unavailable("this member is disconnected or still joining");
         Ok(self.read(move |node| node.capabilities_if_synced().ok_or_else(unsynced)).await??)
     }
 
-    async fn ask_backend(&self, request: MembershipRequest) -> Result<Answer, Stopped> {
+    pub(super) async fn ask_backend(&self, request: MembershipRequest) -> Result<Answer, Stopped> {
         self.inner.ask(|reply| Command::Backend(request, reply)).await
     }
 

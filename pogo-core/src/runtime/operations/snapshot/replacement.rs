@@ -82,7 +82,10 @@ impl Hold {
     }
 }
 
-fn incomplete(id: &ChildId, reason: impl Into<String>) -> ChildStateError {
+pub(in crate::runtime::operations) fn incomplete(
+    id: &ChildId,
+    reason: impl Into<String>,
+) -> ChildStateError {
     ChildStateError::Incomplete { id: id.clone(), reason: reason.into() }
 }
 
@@ -91,7 +94,8 @@ impl<B> Supervisor<B> {
     /// Replaces a child's state, and retains the old one as a fork. [Choosing](Self::choose_state) that fork undoes it.
     ///
     /// This pauses the child, waits until its instance has stopped, writes the state and resumes the child. Calls and other
-    /// replacements wait meanwhile. If this member fails, the pause expires after 45 s. A client's own pause stays.
+    /// replacements wait meanwhile. If this member fails, the pause expires after 45 s. A client's own pause stays. A sharded
+    /// entity needs no pause: one write fences its run and replaces its state.
     ///
     /// The fork has every write that was acknowledged earlier. Once this method has succeeded, no instance can acknowledge a
     /// write on top of the old state. The alarm stays as it is. For an entity, `state` is a value of its own type, and its
@@ -132,7 +136,12 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         state: Bytes,
     ) -> Result<ReplacedState, ChildStateError> {
-        self.replace_state(id, &Source::Given(state)).await
+        match self.shard_once_synced(id).await? {
+            Some(shard) => {
+                Box::pin(self.replace_row(id, &shard, NewState::Given(state), false)).await
+            }
+            None => self.replace_state(id, &Source::Given(state)).await,
+        }
     }
 
     pub(super) async fn replace_state(
@@ -329,7 +338,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Returns the state to store in place of `current`, or the reason why `new` is not acceptable.
-    pub(super) fn adapt_state(
+    pub(in crate::runtime::operations) fn adapt_state(
         &self,
         kind: &Kind,
         is_entity: bool,

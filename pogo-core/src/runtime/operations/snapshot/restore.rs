@@ -3,17 +3,21 @@
 use std::{
     collections::BTreeMap,
     io::{Read, Seek},
-    sync::{Arc, Mutex},
 };
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
     SnapshotError,
     file::{IndexedChild, SnapshotFile},
     marker::UnfinishedRestore,
-    merge::{FirstPass, Merge, Source},
+    merge::{FirstPass, Merge},
     recreated::Recreated,
+    row_import::Import,
+    row_targets::RowTargets,
+    source::Source,
+    spool::Slot,
     target::Target,
     unavailable,
 };
@@ -23,7 +27,7 @@ use crate::{
     mutant::is_mutated,
     node::features::{
         sets::plan::set_key,
-        snapshot::{ClusterSnapshot, Coverage, epoch_write},
+        snapshot::{ClusterSnapshot, Coverage, epoch_write, is_zero},
     },
     runtime::handle::supervisor::Supervisor,
     store::LARGEST_EPOCH,
@@ -66,7 +70,7 @@ pub struct RestoreReport {
     /// Children that differ from the snapshot but were left alone. The cluster runs them, or has
     /// changed, stopped or finished them since.
     pub skipped: Vec<ChildId>,
-    /// In a dry run, the children that are counted in `restored`. Otherwise it is empty.
+    /// In a dry run, the children that are counted in `restored`, except the sharded entities of a whole snapshot. Otherwise it is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub would_restore: Vec<ChildId>,
     /// The skipped children that lack their saved state. These are entities that were
@@ -92,11 +96,6 @@ pub struct RestoreReport {
     /// The names that the snapshot forgets. A member with such a name does not vote until [`Supervisor::uncordon`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forgotten: Vec<MemberName>,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-const fn is_zero(count: &usize) -> bool {
-    *count == 0
 }
 
 impl RestoreReport {
@@ -149,6 +148,12 @@ impl<B> Supervisor<B> {
     /// this member's URL decides, except that strict and available mode stay as saved. The members then apply a mode
     /// that `configure` names for the whole kind.
     ///
+    /// # Sharded entities
+    ///
+    /// A saved entity becomes a row if its kind is sharded in the target, and a child otherwise. A whole snapshot needs sharded
+    /// kinds without entities, unless it continues an interrupted restore or has the option `overwrite`. Their entities do not
+    /// run until the restore has finished. A selection inserts the rows that are missing, and skips those that differ.
+    ///
     /// # Order and conflicts
     ///
     /// A restore checks the whole file first. It changes nothing if the file is damaged or a child cannot run: its
@@ -188,7 +193,8 @@ impl<B> Supervisor<B> {
     ) -> Result<RestoreReport, SnapshotError> {
         let index: Vec<_> =
             snapshot.children.iter().map(|it| IndexedChild::new(it, None)).collect();
-        self.restore(snapshot, &index, Source::Memory(&snapshot.children), options, progress).await
+        let rows = snapshot.rows.iter().cloned().map(Slot::InMemory).collect();
+        self.restore(snapshot, (index, rows), Source::MEMORY, options, progress).await
     }
 
     /// Like [`restore_snapshot`](Self::restore_snapshot), but holds only one batch of states in memory. It reads the
@@ -205,21 +211,27 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let SnapshotFile { source, outline, children } = file;
-        let source = Source::File(Arc::new(Mutex::new(Box::new(source))));
-        self.restore(&outline, &children, source, options, progress).await
+        let SnapshotFile { source, outline, children, rows, failure, .. } = file;
+        if let Some(error) = failure {
+            return Err(SnapshotError::File { reason: error.to_string() });
+        }
+        self.restore(&outline, (children, rows), Source::file(source), options, progress).await
     }
 
-    /// Checks `children`, writes the rest of `outline`, and then merges the children.
+    /// Checks the children and rows in `content`, writes the rest of `outline`, and then writes them.
     async fn restore(
         &self,
         outline: &ClusterSnapshot,
-        children: &[IndexedChild],
-        source: Source<'_>,
+        content: (Vec<IndexedChild>, Vec<Slot<Bytes>>),
+        source: Source,
         options: RestoreOptions,
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let mut target = Target::read(self.over(), children).await?;
+        let member = self.over();
+        let plan = RowTargets::plan(&member, outline, content, &source, options);
+        let (rows, children) = &Box::pin(plan).await?;
+
+        let mut target = Target::read(member, children).await?;
         let from_scope = target.other_scope(outline);
         if let Some(saved) = from_scope.filter(|_| !options.other_scope) {
             target.check_scope(saved, children).await?;
@@ -229,10 +241,14 @@ impl<B> Supervisor<B> {
         target.require_quorum(has_quorum_children, is_whole).await?;
 
         let from_scope = from_scope.map(str::to_owned);
-        let mut report = RestoreReport { total: children.len(), from_scope, ..Default::default() };
+        let total = children.len() + rows.count;
+        let mut report = RestoreReport { total, from_scope, ..Default::default() };
         progress(&report);
 
-        let unfinished = UnfinishedRestore::new(children.len(), options);
+        if !options.dry_run {
+            rows.prepare(&target.member).await?;
+        }
+        let unfinished = UnfinishedRestore::new(total, options);
         let marker = if !options.dry_run && self.needs_marker(outline.coverage).await? {
             self.seal_voter_list().await?;
             Some(target.mark(&unfinished).await?)
@@ -240,22 +256,16 @@ impl<B> Supervisor<B> {
             None
         };
 
-        if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
-            self.retrying(|| self.restore_epoch(epoch, &target)).await?;
-        }
-        report.forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
-        if !options.dry_run {
-            for (set, record) in &outline.sets {
-                let put = Put { key: set_key(set), record: record.clone(), expect: Expect::Newer };
-                target.put(&[put]).await?;
-            }
-        }
+        report.forgotten = self.restore_outline(outline, &target, options).await?;
+
+        let import = Import { member: &target.member, targets: rows, options, report: &mut report };
+        Box::pin(import.run(&source, &mut progress)).await?;
 
         let merge = Merge {
             target: &target,
             outline,
             children,
-            source,
+            source: &source,
             options: RestoreOptions { revive: options.revive || options.overwrite, ..options },
             report,
             first_pass: FirstPass::default(),
@@ -265,8 +275,30 @@ impl<B> Supervisor<B> {
 
         if let Some(version) = marker {
             target.unmark(&unfinished, version).await?;
+            // This is last, so that a repetition after a crash never meets rows that have changed.
+            self.open_kinds().await?;
         }
         Ok(report)
+    }
+
+    /// Writes the epoch, the cordons and the sets. Returns the names that the snapshot forgets.
+    async fn restore_outline(
+        &self,
+        outline: &ClusterSnapshot,
+        target: &Target,
+        options: RestoreOptions,
+    ) -> Result<Vec<MemberName>, SnapshotError> {
+        if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
+            self.retrying(|| self.restore_epoch(epoch, target)).await?;
+        }
+        let forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
+        if !options.dry_run {
+            for (set, record) in &outline.sets {
+                let put = Put { key: set_key(set), record: record.clone(), expect: Expect::Newer };
+                target.put(&[put]).await?;
+            }
+        }
+        Ok(forgotten)
     }
 
     /// Returns whether a restore stores its own marker, which replaces that of an interrupted restore.

@@ -1,6 +1,6 @@
 //! Reads a snapshot from the backend.
 
-use super::{SnapshotError, batches, dump::Dump};
+use super::{SnapshotError, batches, dump::Dump, unavailable};
 use crate::{
     id::ChildId,
     membership::{Guarantee, TokenEpoch},
@@ -24,8 +24,7 @@ impl<B> Supervisor<B> {
     #[doc(hidden)]
     pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
         if self.homes().shard_of(id).is_some() {
-            let current = self.row_state(id).await?.and_then(|it| it.current);
-            return Ok(current.map(|it| it.state.get().to_owned().into()));
+            return self.row_checkpoint(id).await;
         }
 
         let [state_key, _] = SavedChild::keys(id);
@@ -33,8 +32,8 @@ impl<B> Supervisor<B> {
         Ok(record.as_ref().and_then(state_json))
     }
 
-    /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons and
-    /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
+    /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons, sharded
+    /// entities and fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///
     /// Children keep running. The snapshot is *exact*: it has all records as of one instant, so a restore neither loses nor
     /// repeats a message between entities. If the backend cannot provide that, the children are read one after another, and
@@ -58,22 +57,28 @@ impl<B> Supervisor<B> {
                 while let Some(batch) = dump.next_batch().await? {
                     snapshot.children.extend(batch);
                 }
+                while let Some(chunk) = dump.next_chunk().await? {
+                    snapshot.rows.push(chunk);
+                }
                 dump.obstacle
             }
             Err(reason) => {
-                self.add_each_child(&mut snapshot).await?;
+                self.add_each_child(&mut snapshot, &reason).await?;
                 Some(reason)
             }
         };
-        self.refuse_snapshot_of_rows().await?;
         self.add_alarms(&mut snapshot).await?;
         snapshot.epoch = self.read_epoch().await?;
         self.set_origin(&mut snapshot, why_inexact);
         Ok(snapshot)
     }
 
-    async fn add_each_child(&self, snapshot: &mut ClusterSnapshot) -> Result<(), SnapshotError> {
-        let listed = self.list_children(snapshot).await?;
+    async fn add_each_child(
+        &self,
+        snapshot: &mut ClusterSnapshot,
+        why_inexact: &str,
+    ) -> Result<(), SnapshotError> {
+        let listed = self.list_children(snapshot, why_inexact).await?;
         for batch in batches(&listed, |(_, has_state)| *has_state) {
             let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
             let stored = self.retrying(|| self.get_children(&ids)).await?;
@@ -107,6 +112,8 @@ impl<B> Supervisor<B> {
             alarms: self.read(|node| node.alarm_records()).await?,
             origin: None,
             coverage: Coverage::Whole,
+            homes: Vec::new(),
+            rows: Vec::new(),
         })
     }
 
@@ -115,6 +122,7 @@ impl<B> Supervisor<B> {
     pub(super) async fn list_children(
         &self,
         outline: &mut ClusterSnapshot,
+        why_inexact: &str,
     ) -> Result<Vec<(ChildId, bool)>, SnapshotError> {
         self.retrying(|| self.check_synced()).await?;
         let before = self.read_marker().await?;
@@ -122,6 +130,12 @@ impl<B> Supervisor<B> {
             .read(|node| (node.set_records(), node.recorded_children(), node.cordoned_names()))
             .await?;
         listed.sort_unstable();
+
+        // Rows have no inexact save. This check follows the listing, because the first row can appear meanwhile.
+        if !self.stored_homes().await?.is_empty() {
+            let reason = format!("a save with sharded entities must be exact, but {why_inexact}");
+            return Err(unavailable(&reason).into());
+        }
 
         let after = self.read_marker().await?;
         if after != before || after.is_some_and(|it| it.value.is_some()) {

@@ -84,9 +84,10 @@ impl StateScan {
     }
 
     async fn next_rows(&mut self, kind: Kind) -> Result<Vec<ScannedChild>, SnapshotError> {
-        let page = self.supervisor.row_page(kind, self.prefix.clone(), self.after.clone()).await?;
-        self.is_last_page = page.is_empty();
-        self.after = page.last().map(|(id, _)| id.clone());
+        let (prefix, after) = (self.prefix.clone(), self.after.clone());
+        let (last, page) = self.supervisor.checkpoint_page(kind, prefix, after).await?;
+        self.is_last_page = last.is_none();
+        self.after = last;
         Ok(page)
     }
 

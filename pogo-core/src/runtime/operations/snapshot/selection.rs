@@ -1,11 +1,13 @@
 //! Reduces a snapshot to some of its children.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io, mem};
 
-use super::file::SnapshotFile;
+use bytes::Bytes;
+
+use super::{codec::invalid, file::SnapshotFile, spool::Slot};
 use crate::{
     id::ChildId,
-    node::features::snapshot::{ClusterSnapshot, Coverage, Origin},
+    node::features::snapshot::{ClusterSnapshot, Coverage, Origin, SavedRow},
     spec::ChildSpec,
 };
 
@@ -18,8 +20,49 @@ impl ClusterSnapshot {
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|child| select(&child.id, child.runnable_spec().as_ref()));
+
+        // The chunks were verified when they were read.
+        let chunks = mem::take(&mut self.rows).into_iter().map(Ok);
+        self.rows = self.select_rows(chunks, select).unwrap_or_default();
+
         self.keep_only(&self.children.iter().map(|it| it.id.clone()).collect());
         self
+    }
+
+    /// Returns the chunks of the selected rows, and counts those in the homes.
+    fn select_rows(
+        &mut self,
+        chunks: impl Iterator<Item = io::Result<Bytes>>,
+        mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool,
+    ) -> io::Result<Vec<Bytes>> {
+        // Decoding the shard's spec for each row would take most of the time.
+        let mut homes = Vec::new();
+        for home in &mut self.homes {
+            home.rows = 0;
+            homes.push((None::<ChildSpec>, home));
+        }
+
+        let mut selected = Vec::new();
+        for chunk in chunks {
+            let chunk = chunk?;
+            let mut kept = Vec::new();
+
+            for (row, position) in SavedRow::split(&chunk).map_err(invalid)? {
+                let found = homes.iter_mut().find(|(_, home)| home.kind.as_str() == row.kind());
+                let Some((spec, home)) = found else { continue };
+                let spec = spec.get_or_insert_with(|| home.spec_of(row.id.clone()));
+                spec.id = row.id;
+
+                if select(&spec.id, Some(spec)) {
+                    home.rows += 1;
+                    kept.extend_from_slice(&chunk.slice(position));
+                }
+            }
+            selected.extend((!kept.is_empty()).then(|| Bytes::from(kept)));
+        }
+
+        self.homes.retain(|it| it.rows > 0);
+        Ok(selected)
     }
 
     fn keep_only(&mut self, selected: &BTreeSet<ChildId>) {
@@ -36,9 +79,20 @@ impl ClusterSnapshot {
 
 impl<R> SnapshotFile<R> {
     /// Keeps only some children, like [`ClusterSnapshot::select`]. The underlying file is not changed.
+    ///
+    /// If the file has sharded entities, this reads them with blocking I/O, and keeps the selected ones in memory. The next use of
+    /// the result reports an error of that.
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|it| select(&it.stateless.id, it.stateless.runnable_spec().as_ref()));
+
+        let chunks = mem::take(&mut self.rows).into_iter();
+        let chunks = chunks.map(|chunk| (self.read_chunk)(chunk, &mut self.source));
+        match self.outline.select_rows(chunks, select) {
+            Ok(selected) => self.rows = selected.into_iter().map(Slot::InMemory).collect(),
+            Err(error) => self.failure = Some(error),
+        }
+
         self.outline.keep_only(&self.children.iter().map(|it| it.stateless.id.clone()).collect());
         self
     }

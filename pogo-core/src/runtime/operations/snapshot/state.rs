@@ -1,6 +1,6 @@
 //! Shows a child's stored states, and lets an operator choose between them (R9).
 
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, sync::Arc};
 
 use super::{SnapshotError, unavailable};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
         Feature,
         features::snapshot::{ChildState, FoundStates, Source, StateChoice},
     },
-    runtime::{error::Stopped, handle::supervisor::Supervisor},
+    runtime::{calls::homes::ShardRoute, error::Stopped, handle::supervisor::Supervisor},
 };
 
 /// How often a choice is planned again if the child writes a checkpoint between the read and the write.
@@ -53,7 +53,10 @@ pub enum ChildStateError {
     },
 }
 
-pub(super) fn refused(id: &ChildId, reason: impl Into<String>) -> ChildStateError {
+pub(in crate::runtime::operations) fn refused(
+    id: &ChildId,
+    reason: impl Into<String>,
+) -> ChildStateError {
     ChildStateError::Refused { id: id.clone(), reason: reason.into() }
 }
 
@@ -67,15 +70,24 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn child_state(&self, id: &ChildId) -> Result<ChildState, ChildStateError> {
-        match self.read_states(id, None).await {
-            Err(ChildStateError::Refused { id, .. }) if self.homes().shard_of(&id).is_some() => {
-                self.row_state(&id).await.map_err(convert)?.ok_or(ChildStateError::NotFound { id })
-            }
-            found => Ok(found?.describe()),
+        match self.shard_once_synced(id).await? {
+            Some(shard) => Box::pin(self.row_state(id, &shard)).await,
+            None => Ok(self.read_states(id, None).await?.describe()),
         }
     }
 
-    /// Returns the children that have a retained losing state, sorted by id.
+    /// Returns the shard of `id`, if that is a sharded entity. A member that is joining knows no shards yet.
+    pub(super) async fn shard_once_synced(
+        &self,
+        id: &ChildId,
+    ) -> Result<Option<Arc<ShardRoute>>, ChildStateError> {
+        if self.homes().has_rows() {
+            self.retrying(|| self.check_synced()).await.map_err(convert)?;
+        }
+        Ok(self.homes().shard_of(id))
+    }
+
+    /// Returns the children that have a retained losing state, sorted by id. It omits sharded entities.
     ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.
@@ -104,6 +116,10 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         choice: StateChoice,
     ) -> Result<(), ChildStateError> {
+        if let Some(shard) = self.shard_once_synced(id).await? {
+            return Box::pin(self.choose_row_state(id, &shard, choice)).await;
+        }
+
         let plan = match choice {
             StateChoice::Fork(name) => {
                 return self.replace_state(id, &Source::Fork(name)).await.map(drop);
@@ -180,12 +196,6 @@ impl<B> Supervisor<B> {
         quorum: Option<NonZeroU32>,
     ) -> Result<FoundStates, ChildStateError> {
         self.retrying(|| self.check_synced()).await.map_err(convert)?;
-        if self.homes().shard_of(id).is_some() {
-            return Err(refused(
-                id,
-                "it is a sharded entity, whose state only its handlers can change",
-            ));
-        }
         if let Some(reason) = self.why_unlisted(id).await? {
             return Err(ChildStateError::Backend(unavailable(&reason)));
         }
@@ -202,7 +212,7 @@ impl<B> Supervisor<B> {
     }
 }
 
-fn convert(error: SnapshotError) -> ChildStateError {
+pub(in crate::runtime::operations) fn convert(error: SnapshotError) -> ChildStateError {
     match error {
         SnapshotError::Backend(error) => ChildStateError::Backend(error),
         SnapshotError::Stopped(stopped) => stopped.into(),

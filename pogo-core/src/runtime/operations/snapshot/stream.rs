@@ -20,7 +20,9 @@ pub struct SnapshotStream {
     supervisor: Supervisor<()>,
     /// Everything except the children.
     outline: ClusterSnapshot,
-    head: Option<Vec<u8>>,
+    header: Option<Vec<u8>>,
+    /// The number of children, until it has been returned after the rows.
+    count: Option<usize>,
     children: Children,
     /// `None` after the last chunk.
     encoder: Option<Encoder>,
@@ -28,7 +30,7 @@ pub struct SnapshotStream {
 
 /// The children that have not been returned.
 enum Children {
-    Dumped(Dump),
+    Dumped(Box<Dump>),
     /// They are read one batch after another, because there is no dump for the given reason.
     Listed {
         batches: VecDeque<Vec<ListedChild>>,
@@ -47,10 +49,10 @@ struct ListedChild {
 /// # Stream a snapshot
 impl<B> Supervisor<B> {
     /// Saves the same content as [`save_snapshot`](Self::save_snapshot), and returns its file in chunks. Memory use
-    /// grows with the number of children, but not with the size of their states.
+    /// grows with the number of children, but not with the size of their states or the number of sharded entities.
     ///
     /// An exact snapshot is read completely before this method returns, so the caller may take any time to fetch its chunks.
-    /// On a store, states beyond 16 MiB wait in a private file in the temporary directory.
+    /// On a store, states beyond 16 MiB and rows beyond 1 MiB wait in private files in the temporary directory.
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
@@ -61,27 +63,28 @@ impl<B> Supervisor<B> {
         let supervisor = self.over();
         let mut outline = self.new_outline().await?;
         let dump = Dump::read(&supervisor, &mut outline, true).await?;
-        self.refuse_snapshot_of_rows().await?;
         self.add_alarms(&mut outline).await?;
         outline.epoch = self.read_epoch().await?;
+        let chunks = dump.as_ref().map_or(0, Dump::chunks);
         let (count, children) = match dump {
-            Ok(dump) => (dump.count, Children::Dumped(dump)),
+            Ok(dump) => (dump.count, Children::Dumped(Box::new(dump))),
             Err(reason) => {
-                let listed = self.list_stored_children(&mut outline).await?;
+                let listed = self.list_stored_children(&mut outline, &reason).await?;
                 let batches = batches(&listed, |it| it.has_state).into_iter().map(Vec::from);
                 (listed.len(), Children::Listed { batches: batches.collect(), reason })
             }
         };
-        let (encoder, head) = Encoder::begin(&outline, count);
-        let head = Some(head);
-        Ok(SnapshotStream { supervisor, outline, head, children, encoder: Some(encoder) })
+        let (encoder, header) = Encoder::begin(&outline, chunks);
+        let (header, count) = (Some(header), Some(count));
+        Ok(SnapshotStream { supervisor, outline, header, count, children, encoder: Some(encoder) })
     }
 
     async fn list_stored_children(
         &self,
         outline: &mut ClusterSnapshot,
+        why_inexact: &str,
     ) -> Result<Vec<ListedChild>, SnapshotError> {
-        let known = self.list_children(outline).await?;
+        let known = self.list_children(outline, why_inexact).await?;
         let mut listed = Vec::with_capacity(known.len());
         for batch in known.chunks(BATCH) {
             let mut keys = Vec::with_capacity(batch.len());
@@ -112,10 +115,24 @@ impl SnapshotStream {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        if let Some(head) = self.head.take() {
-            return Ok(Some(head.into()));
-        }
         let Some(encoder) = &mut self.encoder else { return Ok(None) };
+
+        if let Some(count) = self.count {
+            let rows = match &mut self.children {
+                Children::Dumped(dump) => dump.next_chunk().await?,
+                Children::Listed { .. } => None,
+            };
+
+            let mut part = self.header.take().unwrap_or_default();
+            if let Some(rows) = rows {
+                part.extend(encoder.item(&rows));
+            } else {
+                part.extend(encoder.head(&self.outline, count));
+                self.count = None;
+            }
+            return Ok(Some(part.into()));
+        }
+
         if let Some(batch) = self.children.next_batch(&self.supervisor).await? {
             let mut chunk = Vec::new();
             for child in batch {

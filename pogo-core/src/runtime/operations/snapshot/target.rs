@@ -84,12 +84,6 @@ impl Target {
         children: &[IndexedChild],
         options: RestoreOptions,
     ) -> Result<bool, SnapshotError> {
-        let homes = self.member.stored_homes().await?;
-        let is_sharded = |id: &ChildId| {
-            let prefix = id.as_str().split_once('/').map(|(kind, _)| kind);
-            homes.iter().any(|home| Some(home.kind.as_str()) == prefix)
-        };
-
         let mut has_quorum_children = false;
         let mut refusals = Vec::new();
         for batch in children.chunks(BATCH) {
@@ -99,9 +93,6 @@ impl Target {
                 if *largest_value > max {
                     let error = MembershipError::TooLarge { len: *largest_value, max };
                     refusals.push((child.id.clone(), error.to_string()));
-                } else if is_sharded(&child.id) {
-                    let reason = "a restore cannot write a sharded entity".to_owned();
-                    refusals.push((child.id.clone(), reason));
                 } else if let Some(mut spec) = child.runnable_spec() {
                     spec.exclusivity = self.mode(&spec, &child.spec, None);
                     match self.member.check(&spec) {

@@ -1,0 +1,176 @@
+//! Finds the entity that kills its process, without delaying its neighbours for long (R47).
+//!
+//! A crash leaves no time to record its cause. A suspect therefore stores a *strike* before it runs, and removes its strikes
+//! once it has survived its pending work. The more strikes a suspect has, the fewer others stand trial beside it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+
+use super::{
+    Effect, Host, Refusal, Timer, Workload,
+    row::{Row, after},
+    runs::HANDLER_GRACE,
+    slot::{Operation, Phase},
+};
+use crate::{id::ChildId, mutant::is_mutated, node::Output, time::WallTime};
+
+/// How long each wake in a suspected shard begins a trial. The node forgets a crash after the same time.
+pub(super) const SUSPICION: Duration = Duration::from_secs(90);
+/// The loads of other members wait during a trial, so that they do not take its strike for a crash.
+pub(super) const HOLD: Duration = Duration::from_secs(10);
+/// The shortest trial. The callers that have waited for the failover retry within this time.
+const TRIAL: Duration = Duration::from_secs(1);
+const RECHECK: Duration = Duration::from_millis(100);
+
+/// The strikes after which a row is quarantined. The last trial was alone.
+const MAX_STRIKES: u8 = 4;
+/// The first quarantine. Each later one is four times as long.
+const QUARANTINE: Duration = Duration::from_secs(600);
+const LONGEST_QUARANTINE: Duration = Duration::from_secs(24 * 3_600);
+/// The total weight of the trials on one member.
+const CAPACITY: usize = 64;
+
+pub(crate) const QUARANTINE_REASON: &str =
+    "its member has crashed each time that it ran; repair it, or retry it with `pogo restart`";
+const AWAITS_TRIAL: &str =
+    "it was running when its member crashed; the suspects start in turns to find the cause";
+
+/// The trials in progress.
+#[derive(Debug, Default)]
+pub(super) struct Trials {
+    weights: BTreeMap<ChildId, usize>,
+    total: usize,
+}
+
+impl Trials {
+    /// Returns `false` if there is no room for a row that has these `strikes` so far.
+    fn begin(&mut self, id: &ChildId, strikes: u8) -> bool {
+        let weight = match strikes {
+            _ if is_mutated("suspects stand trial together") => 0,
+            0 => 0,
+            1 => 1,
+            2 => CAPACITY / 8,
+            _ => CAPACITY,
+        };
+        if self.total + weight > CAPACITY {
+            return false;
+        }
+
+        self.total += weight;
+        self.weights.insert(id.clone(), weight);
+        true
+    }
+
+    fn contains(&self, id: &ChildId) -> bool {
+        self.weights.contains_key(id)
+    }
+
+    /// Returns whether the entity was on trial.
+    pub(super) fn end(&mut self, id: &ChildId) -> bool {
+        self.weights.remove(id).inspect(|weight| self.total -= weight).is_some()
+    }
+}
+
+pub(super) const fn strike(row: &mut Row) {
+    // The write creates a row, which must be deleted unless the run stores something.
+    if !row.exists() {
+        row.notes.workload = Workload::Cleanup;
+    }
+    row.status.strikes = row.status.strikes.saturating_add(1);
+    row.notes.quarantined_until = None;
+}
+
+pub(super) fn quarantine(row: &mut Row, now: WallTime) {
+    let retries = row.status.strikes.saturating_sub(MAX_STRIKES);
+    let length = QUARANTINE.saturating_mul(4_u32.saturating_pow(retries.into()));
+    row.notes.quarantined_until = Some(after(now, length.min(LONGEST_QUARANTINE)));
+}
+
+/// Ends a quarantine. The next run stands trial alone, so a fatal entity crashes only one more member.
+pub(crate) fn lift_quarantine(row: &mut Row) {
+    row.status.strikes = row.status.strikes.min(MAX_STRIKES - 1);
+    row.notes.quarantined_until = None;
+}
+
+impl Host {
+    /// Starts the run of a loaded row, unless it must stand trial first or is quarantined.
+    pub(super) fn start_or_try(&mut self, id: &ChildId, inherited: Option<Bytes>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let strikes = slot.row.status.strikes;
+        let shard = slot.shard_run.and_then(|run| self.shards.get(&run));
+        let is_suspected = shard.is_some_and(|it| it.suspected_until > self.now.mono);
+
+        if strikes == 0 && (!is_suspected || is_mutated("wake stores no strike")) {
+            return self.start_run(id, inherited);
+        }
+
+        match slot.row.notes.quarantined_until {
+            Some(until) if until > self.now.wall => self.abandon_load(id, Refusal::Quarantined),
+            None if strikes >= MAX_STRIKES => {
+                self.emit(Effect::Failed(id.clone(), format!("quarantined: {QUARANTINE_REASON}")));
+                self.refuse_and_store(id, Refusal::Quarantined, Operation::Quarantine);
+            }
+            _ if self.trials.begin(id, strikes) => {
+                slot.phase = Phase::Striking;
+                self.submit(id, Operation::Strike(inherited));
+            }
+            _ => self.abandon_load(id, Refusal::Waiting(AWAITS_TRIAL.to_owned())),
+        }
+    }
+
+    /// Starts the run after its strike, unless the store has refused that.
+    pub(super) fn on_struck(
+        &mut self,
+        id: &ChildId,
+        inherited: Option<Bytes>,
+        refusal: Option<String>,
+    ) {
+        let Some(slot) = self.slots.get_mut(id).filter(|it| it.phase == Phase::Striking) else {
+            return;
+        };
+        let Some(reason) = refusal else { return self.start_run(id, inherited) };
+
+        slot.phase = Phase::Exited;
+        let reason = format!("members have crashed, and its start cannot be recorded: {reason}");
+        self.emit(Effect::Woken(id.clone(), Err(Refusal::Waiting(reason))));
+    }
+
+    /// Begins the time that a suspect must survive, because its run is ready.
+    pub(super) fn time_trial(&mut self, id: &ChildId) {
+        if self.trials.contains(id) {
+            self.timers.arm(Timer::Trial(id.clone()), self.now.mono + TRIAL);
+        }
+    }
+
+    /// Waits for a suspect's alarm and effects, and then for the requests that it has read.
+    pub(super) fn review_trial(&mut self, id: &ChildId) {
+        let Some(slot) = self.slots.get(id) else { return };
+        // Endless work must not keep the other suspects waiting.
+        let deadline = slot.started + HANDLER_GRACE;
+        if deadline <= self.now.mono {
+            return self.acquit(id);
+        }
+
+        if slot.is_ringing || slot.has_guard {
+            self.timers.arm(Timer::Trial(id.clone()), self.now.mono + RECHECK);
+        } else {
+            let run = slot.run;
+            self.emit(Effect::Run(Output::AwaitRequests { child: id.clone(), run, number: 0 }));
+            self.timers.arm(Timer::Trial(id.clone()), deadline);
+        }
+    }
+
+    /// Removes the strikes of an entity that has survived its trial. Does nothing for any other.
+    pub(super) fn acquit(&mut self, id: &ChildId) {
+        if !self.trials.end(id) {
+            return;
+        }
+        self.timers.disarm(Timer::Trial(id.clone()));
+
+        if let Some(run) = self.slots.get(id).map(|it| it.run) {
+            self.emit(Effect::Run(Output::ResumeRequests { child: id.clone(), run }));
+        }
+        self.submit(id, Operation::Acquit);
+    }
+}

@@ -1,0 +1,156 @@
+//! Counts the entities of sharded kinds, and finds those that need attention. Neither scans a kind.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{listing::RowListing, mismatch};
+use crate::{
+    host::row::{FAILING, FORK, PAUSED, QUARANTINED},
+    id::{ChildId, Kind},
+    membership::rows::{COUNT_LIMIT, Census, RowRequest, RowResponse},
+    node::{ALARM_OVERDUE, ChildInfo, Status},
+    runtime::{handle::supervisor::Supervisor, operations::snapshot::SnapshotError},
+    time::WallTime,
+};
+
+/// The entities and shards of a sharded kind. Its `Display` is a summary in one line.
+///
+/// The store counts only up to 10,000 rows. It then estimates `entities`, and the other counts are lower bounds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShardedKind {
+    /// The kind.
+    pub kind: Kind,
+    /// The number of its entities.
+    pub entities: u64,
+    /// Whether `entities` is an estimate.
+    pub is_estimate: bool,
+    /// The entities whose latest run has failed, for example because their state does not decode.
+    pub failing: u64,
+    /// The entities that keep crashing their member.
+    pub quarantined: u64,
+    /// The paused entities.
+    pub paused: u64,
+    /// The retained states.
+    pub forks: u64,
+    /// The entities whose alarm is more than a minute late.
+    pub overdue: u64,
+    /// Whether a restore keeps all entities from running.
+    pub is_closed: bool,
+    /// The number of shards.
+    pub shards: u16,
+    /// The shards that are running.
+    pub running_shards: u16,
+}
+
+impl ShardedKind {
+    fn of(census: Census, running_shards: usize) -> Self {
+        let with =
+            |flag: u16| census.flagged.iter().filter(|it| it.0 & flag != 0).map(|it| it.1).sum();
+        Self {
+            entities: census.rows,
+            is_estimate: census.rows >= COUNT_LIMIT.into(),
+            failing: with(FAILING),
+            quarantined: with(QUARANTINED),
+            paused: with(PAUSED),
+            forks: with(FORK),
+            overdue: census.overdue,
+            is_closed: census.is_closed,
+            shards: census.home.shards.get(),
+            running_shards: running_shards.try_into().unwrap_or(u16::MAX),
+            kind: census.home.kind,
+        }
+    }
+
+    /// Returns whether the store has stopped counting the paused, failing and quarantined entities.
+    const fn has_many_flags(&self) -> bool {
+        self.failing + self.quarantined + self.paused + self.forks >= COUNT_LIMIT as u64
+    }
+}
+
+impl fmt::Display for ShardedKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, entities, shards, running_shards, .. } = self;
+        let about = if self.is_estimate { "about " } else { "" };
+        let noun = if *entities == 1 { "entity" } else { "entities" };
+        write!(f, "{kind}: {about}{entities} {noun}, {running_shards} of {shards} shards running")?;
+
+        let counts = [
+            (self.failing, "failing", self.has_many_flags()),
+            (self.quarantined, "quarantined", self.has_many_flags()),
+            (self.paused, "paused", self.has_many_flags()),
+            (self.overdue, "overdue", self.overdue >= COUNT_LIMIT.into()),
+        ];
+        for (count, state, is_bound) in counts.into_iter().filter(|(count, ..)| *count > 0) {
+            write!(f, ", {}{count} {state}", if is_bound { "at least " } else { "" })?;
+        }
+        Ok(())
+    }
+}
+
+/// Some of the entities of one kind that need attention.
+#[derive(Debug, Clone, Default)]
+pub struct RowProblems {
+    /// Failing and quarantined entities.
+    pub broken: Vec<ChildInfo>,
+    /// Entities with a retained state.
+    pub forked: Vec<ChildId>,
+}
+
+/// # Sharded kinds
+impl<B> Supervisor<B> {
+    /// Counts the entities of each sharded kind, with one request to the store. The cost does not depend on their number.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped or the request fails. It is not retried.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn count_sharded(&self) -> Result<Vec<ShardedKind>, SnapshotError> {
+        if self.homes().sharded_kinds().is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut kinds = Vec::new();
+        for census in self.census().await? {
+            let shards = self.shards_of(&census.home.kind).await?;
+            let running = shards.values().filter(|it| it.status == Status::Running).count();
+            kinds.push(ShardedKind::of(census, running));
+        }
+        Ok(kinds)
+    }
+
+    /// The store must have a sharded kind.
+    pub(in crate::runtime::operations) async fn census(
+        &self,
+    ) -> Result<Vec<Census>, SnapshotError> {
+        let now = self.clock().now().wall.as_millis();
+        let overdue_before =
+            WallTime::from_millis(now.saturating_sub(ALARM_OVERDUE.as_secs() * 1_000));
+
+        let response = self.ask_rows(RowRequest::Census(overdue_before)).await?;
+        if let RowResponse::Census(kinds) = response { Ok(kinds) } else { Err(mismatch()) }
+    }
+
+    /// Returns up to `limit` entities for each list.
+    pub(in crate::runtime) async fn row_problems(
+        &self,
+        counts: &ShardedKind,
+        limit: u32,
+    ) -> Result<RowProblems, SnapshotError> {
+        let kind = &counts.kind;
+        let mut problems = RowProblems::default();
+
+        if counts.failing + counts.quarantined > 0 {
+            let prefix = format!("{kind}/");
+            let listing = RowListing { kind: kind.clone(), prefix, after: None, is_flagged: true };
+            (_, problems.broken) =
+                self.list_rows_with(listing, FAILING | QUARANTINED, limit).await?;
+        }
+        if counts.forks > 0 {
+            problems.forked = self.forked_rows(kind, limit).await?;
+        }
+        Ok(problems)
+    }
+}

@@ -1,0 +1,168 @@
+//! Describes sharded entities as children, without waking them.
+//!
+//! A row does not show whether its entity is in memory. It is therefore listed as idle, unless it has pending work.
+
+use std::collections::BTreeMap;
+
+use super::PAGE_ROWS;
+use crate::{
+    host::{
+        Workload,
+        row::{FAILING, Notes, PAUSED, Pause, QUARANTINED, time_until},
+        trials::QUARANTINE_REASON,
+    },
+    id::{ChildId, Generation, Kind},
+    membership::rows::{PageQuery, RowStatus},
+    node::{ALARM_OVERDUE, ChildInfo, Explanation, Status},
+    runtime::{
+        calls::homes::ShardRoute, handle::supervisor::Supervisor,
+        operations::snapshot::SnapshotError,
+    },
+    shard,
+    spec::Labels,
+    time::WallTime,
+};
+
+/// Selects a page of the entities of a sharded kind.
+#[derive(Debug, Clone)]
+pub struct RowListing {
+    /// The kind.
+    pub kind: Kind,
+    /// The start of the ids, including `KIND/`.
+    pub prefix: String,
+    /// The last id that the previous page has examined.
+    pub after: Option<ChildId>,
+    /// Whether to list only the paused, failing and quarantined entities, which have an index.
+    pub is_flagged: bool,
+}
+
+/// Returns the description of a row, whose shard has the description `shard`.
+fn describe(
+    id: ChildId,
+    kind: &Kind,
+    notes: Notes,
+    shard: Option<&ChildInfo>,
+    now: WallTime,
+) -> ChildInfo {
+    let member = shard.filter(|it| it.status == Status::Running).and_then(|it| it.member.clone());
+    let is_served = member.is_some();
+    let lateness = notes.alarm.filter(|at| *at <= now).map(|at| time_until(now, at));
+
+    let status = match notes.pause {
+        Some(Pause::Requested) if is_served => Status::Stopping,
+        Some(_) => Status::Paused,
+        None if notes.quarantined_until.is_some() => {
+            Status::Quarantined { last: QUARANTINE_REASON.to_owned() }
+        }
+        None if notes.failures > 0 => {
+            Status::Backoff { last: notes.error.unwrap_or_default().into() }
+        }
+        None if is_served && notes.workload == Workload::Outbox => Status::Running,
+        None if is_served && lateness.is_some() => Status::Starting,
+        None => Status::Idle,
+    };
+
+    let is_overdue =
+        matches!(status, Status::Starting | Status::Idle) && lateness > Some(ALARM_OVERDUE);
+    ChildInfo {
+        id,
+        kind: kind.clone(),
+        member,
+        endpoint: None,
+        status,
+        token: None,
+        restarts: notes.failures.into(),
+        failed_recently: notes.failures > 0,
+        generation: Generation::new(1),
+        outdated: false,
+        labels: Labels::default(),
+        finding: None,
+        unhealthy: is_overdue.then(|| "its alarm is overdue".to_owned()),
+        waits_for: None,
+    }
+}
+
+/// Returns whether a row only waits for its deletion.
+fn is_vacant(status: RowStatus, notes: &Notes) -> bool {
+    notes.workload == Workload::Cleanup && status.flags == 0
+}
+
+impl<B> Supervisor<B> {
+    /// Explains an entity by the placement of its shard. Returns `None` if it does not exist.
+    pub(in crate::runtime) async fn explain_row(
+        &self,
+        id: &ChildId,
+        shard: &ShardRoute,
+    ) -> Result<Option<Explanation>, SnapshotError> {
+        let row = self.load_row(id).await?;
+        let Some(contents) =
+            row.contents.filter(|it| !it.value.is_empty() || row.status.flags != 0)
+        else {
+            return Ok(None);
+        };
+        let Some(mut explanation) = self.explain(&shard.id).await? else { return Ok(None) };
+
+        let notes = Notes::read(row.status, &contents.notes);
+        let now = self.clock().now().wall;
+        explanation.alarm_at_ms = notes.alarm.map(WallTime::as_millis);
+        explanation.placement.insert(0, format!("it is placed with its shard {}", shard.id));
+        // These describe the shard, and a row has neither.
+        (explanation.reports, explanation.history) = (Vec::new(), Vec::new());
+        explanation.child = describe(id.clone(), &shard.kind, notes, Some(&explanation.child), now);
+        Ok(Some(explanation))
+    }
+
+    /// Returns the last id that the page has examined, or `None` at the end, and the entities in it.
+    pub(in crate::runtime) async fn list_rows(
+        &self,
+        listing: RowListing,
+    ) -> Result<(Option<ChildId>, Vec<ChildInfo>), SnapshotError> {
+        let flags = if listing.is_flagged { FAILING | PAUSED | QUARANTINED } else { 0 };
+        self.list_rows_with(listing, flags, PAGE_ROWS).await
+    }
+
+    pub(super) async fn list_rows_with(
+        &self,
+        RowListing { kind, prefix, after, .. }: RowListing,
+        flags: u16,
+        limit: u32,
+    ) -> Result<(Option<ChildId>, Vec<ChildInfo>), SnapshotError> {
+        let query = PageQuery {
+            prefix,
+            after,
+            flags,
+            with_values: false,
+            ..PageQuery::new(kind.clone(), limit)
+        };
+        let page = self.page_rows(query).await?;
+        let last = page.last().map(|(head, _)| head.id.clone());
+
+        let shards = self.shards_of(&kind).await?;
+        let now = self.clock().now().wall;
+
+        let mut entities = Vec::new();
+        for (head, contents) in page {
+            let notes = Notes::read(head.status, &contents.notes);
+            if !is_vacant(head.status, &notes) {
+                let shard = self.homes().shard_of(&head.id).and_then(|it| shards.get(&it.id));
+                entities.push(describe(head.id, &kind, notes, shard, now));
+            }
+        }
+        Ok((last, entities))
+    }
+
+    /// Returns the shards of a kind that this member lists.
+    pub(super) async fn shards_of(
+        &self,
+        kind: &Kind,
+    ) -> Result<BTreeMap<ChildId, ChildInfo>, SnapshotError> {
+        let count = self.homes().count_of(kind).map_or(0, std::num::NonZeroU16::get);
+        let ids: Vec<_> =
+            (0..count).filter_map(|it| shard::shard_id(kind.as_str(), it).ok()).collect();
+
+        let lookup = move |node: crate::node::Inspect<'_>| {
+            ids.into_iter().filter_map(|id| node.child(&id).map(|child| (id, child))).collect()
+        };
+        Ok(self.read(lookup).await?)
+    }
+}

@@ -1,0 +1,136 @@
+//! Removes a sharded kind with its rows and shards.
+
+use super::mismatch;
+use crate::{
+    id::Kind,
+    membership::rows::{COUNT_LIMIT, Census, Home, RowRequest, RowResponse},
+    runtime::{
+        error::Stopped,
+        handle::supervisor::Supervisor,
+        operations::snapshot::{SnapshotError, unavailable},
+    },
+    shard,
+};
+
+/// An error from [`Supervisor::retire_kind`].
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum RetireError {
+    /// The store has no sharded kind with this name.
+    #[error("there is no sharded kind {kind:?}")]
+    #[non_exhaustive]
+    NotSharded {
+        /// The kind.
+        kind: Kind,
+    },
+    /// A live member runs the kind. If it has joined during the retirement, some entities may have been deleted.
+    #[error("the member {member} runs the kind {kind:?}: first deploy a release without it")]
+    #[non_exhaustive]
+    InUse {
+        /// The kind.
+        kind: Kind,
+        /// The member's name.
+        member: String,
+    },
+    /// The kind has more entities than the caller has confirmed. Nothing was changed.
+    #[error("this deletes {}{entities} entities of the kind {kind:?} for good", if *is_estimate { "about " } else { "" })]
+    #[non_exhaustive]
+    Unconfirmed {
+        /// The kind.
+        kind: Kind,
+        /// The number of its entities.
+        entities: u64,
+        /// Whether that number is an estimate.
+        is_estimate: bool,
+    },
+    /// A request has kept failing, or the supervisor has stopped. Repeat the retirement to finish it.
+    #[error("the retirement has not finished: {0}")]
+    Incomplete(#[from] SnapshotError),
+}
+
+impl From<Stopped> for RetireError {
+    fn from(stopped: Stopped) -> Self {
+        Self::Incomplete(stopped.into())
+    }
+}
+
+/// # Retire a sharded kind
+impl<B> Supervisor<B> {
+    /// Deletes all entities of a sharded kind, with their messages and forks, and then its shards. The name can then be used
+    /// for a kind of either home.
+    ///
+    /// `confirmed` is the most entities that the caller expects to lose. An estimated count may exceed it by a quarter. Pass `None`
+    /// to learn the number from the error. The method calls `progress` with the number of rows that it has deleted so far.
+    ///
+    /// # Errors
+    /// Returns [`RetireError`], for example while a member runs the kind.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, only some entities may have been deleted. Repeat the call to finish.
+    pub async fn retire_kind(
+        &self,
+        kind: &Kind,
+        confirmed: Option<u64>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(), RetireError> {
+        let Census { home, rows: entities, .. } = self.census_of(kind).await?;
+        self.check_unused(kind).await?;
+
+        let is_estimate = entities >= COUNT_LIMIT.into();
+        let tolerance = if is_estimate { entities / 5 } else { 0 };
+        if confirmed.is_none_or(|it| it < entities - tolerance) {
+            return Err(RetireError::Unconfirmed { kind: kind.clone(), entities, is_estimate });
+        }
+
+        let mut deleted = 0;
+        loop {
+            let response = self.retrying(|| self.ask_rows(RowRequest::Erase(kind.clone()))).await?;
+            let RowResponse::Erased(count) = response else { return Err(mismatch().into()) };
+            if count == 0 {
+                break;
+            }
+
+            deleted += count;
+            progress(deleted);
+            self.check_unused(kind).await?;
+        }
+
+        // The home is last, so that a repetition finds the kind.
+        self.stop_shards(&home).await?;
+        let response =
+            self.retrying(|| self.ask_rows(RowRequest::RemoveHome(kind.clone()))).await?;
+        if matches!(response, RowResponse::Homes(homes) if homes.contains(&home)) {
+            return Err(SnapshotError::from(unavailable("the kind has got new rows")).into());
+        }
+        Ok(())
+    }
+
+    async fn census_of(&self, kind: &Kind) -> Result<Census, RetireError> {
+        let has_homes = !self.stored_homes().await?.is_empty();
+        let kinds = if has_homes { self.retrying(|| self.census()).await? } else { Vec::new() };
+
+        let found = kinds.into_iter().find(|it| it.home.kind == *kind);
+        found.ok_or_else(|| RetireError::NotSharded { kind: kind.clone() })
+    }
+
+    async fn check_unused(&self, kind: &Kind) -> Result<(), RetireError> {
+        self.retrying(|| self.check_synced()).await?;
+
+        let user = self.members().await?.into_iter().find(|it| it.kinds.contains(kind));
+        user.map_or(Ok(()), |it| {
+            Err(RetireError::InUse { kind: kind.clone(), member: it.id.name.to_string() })
+        })
+    }
+
+    /// Members forget the home with the first shard, so that one is last.
+    async fn stop_shards(&self, home: &Home) -> Result<(), SnapshotError> {
+        for indexes in [1..home.shards.get(), 0..1] {
+            let ids = indexes.filter_map(|it| shard::shard_id(home.kind.as_str(), it).ok());
+
+            for result in self.terminate_children(ids.collect::<Vec<_>>()).await {
+                result.map_err(|error| unavailable(&format!("cannot stop a shard: {error}")))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Decides in which home each saved entity is restored, and keeps sharded kinds closed until all their data is back (R49).
+//!
+//! The target decides: a kind becomes rows if the store has its home, and children otherwise. Only if no member runs a kind
+//! yet does it keep the home that it had.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::{
+    SnapshotError, file::IndexedChild, restore::RestoreOptions, source::Source, spool::Slot,
+};
+use crate::{
+    id::{ChildId, Kind},
+    membership::rows::{Home, PageQuery, RowRequest},
+    mutant::is_mutated,
+    node::features::snapshot::{ClusterSnapshot, Coverage, SavedHome},
+    runtime::handle::supervisor::Supervisor,
+};
+
+/// The saved entities that are restored as rows.
+pub(super) struct RowTargets {
+    /// Their kinds.
+    pub(super) homes: BTreeMap<Kind, Home>,
+    /// The homes that the store lacks so far.
+    new_homes: Vec<Home>,
+    /// The chunks of the snapshot. They can also have rows that become children.
+    pub(super) chunks: Vec<Slot<Bytes>>,
+    /// The saved children that become rows.
+    pub(super) children: Vec<IndexedChild>,
+    pub(super) count: usize,
+    /// Whether the kinds are empty and closed while their rows are written.
+    pub(super) is_bulk: bool,
+}
+
+fn kind_of(id: &ChildId) -> &str {
+    id.as_str().split_once('/').map_or("", |(kind, _)| kind)
+}
+
+/// Returns the error for the `count` entities of `kind`.
+fn refusal(kind: &Kind, count: usize, reason: String) -> SnapshotError {
+    match ChildId::new(format!("{kind}/")) {
+        Ok(id) => SnapshotError::CannotRun { count, id, reason },
+        Err(error) => SnapshotError::File { reason: error.to_string() },
+    }
+}
+
+impl RowTargets {
+    /// Divides a snapshot between the homes, without changing the cluster. Returns what is restored as children too.
+    pub(super) async fn plan(
+        member: &Supervisor<()>,
+        outline: &ClusterSnapshot,
+        (children, chunks): (Vec<IndexedChild>, Vec<Slot<Bytes>>),
+        source: &Source,
+        options: RestoreOptions,
+    ) -> Result<(Self, Vec<IndexedChild>), SnapshotError> {
+        member.retrying(|| member.check_synced()).await?;
+        let mut homes = member.stored_homes().await?;
+
+        let mut new_homes = Vec::new();
+        for saved in
+            outline.homes.iter().filter(|saved| homes.iter().all(|it| it.kind != saved.kind))
+        {
+            if let Some(shards) = member.homes().new_count()
+                && !is_used(member, &saved.kind).await?
+            {
+                new_homes.push(Home { kind: saved.kind.clone(), shards });
+            }
+        }
+        if let Some(Home { kind, .. }) = new_homes.first().filter(|_| !options.allow_pending) {
+            let reason =
+                "no member runs its kind (add a suitable member, or use the allow-pending option)";
+            return Err(refusal(kind, saved_rows(outline, kind), reason.to_owned()));
+        }
+        homes.extend(new_homes.iter().cloned());
+
+        let is_row = |id: &ChildId| homes.iter().any(|it| it.kind.as_str() == kind_of(id));
+        let (converted, mut children): (Vec<_>, Vec<_>) =
+            children.into_iter().partition(|it| is_row(&it.stateless.id));
+
+        let kinds: BTreeSet<_> = converted.iter().map(|it| kind_of(&it.stateless.id)).collect();
+        homes.retain(|it| kinds.contains(it.kind.as_str()) || saved_rows(outline, &it.kind) > 0);
+        let count =
+            converted.len() + homes.iter().map(|it| saved_rows(outline, &it.kind)).sum::<usize>();
+
+        let targets = Self {
+            homes: homes.into_iter().map(|it| (it.kind.clone(), it)).collect(),
+            new_homes,
+            chunks,
+            children: converted,
+            count,
+            is_bulk: outline.coverage != Coverage::Selection && !options.overwrite,
+        };
+        targets.check_kinds()?;
+        targets.check_empty(member).await?;
+
+        children.extend(targets.rows_as_children(member, &outline.homes, source).await?);
+        Ok((targets, children))
+    }
+
+    /// Refuses a child that has the id of a sharded entity, but another kind.
+    fn check_kinds(&self) -> Result<(), SnapshotError> {
+        let is_foreign = |child: &&IndexedChild| {
+            let spec = child.stateless.runnable_spec();
+            spec.is_some_and(|it| it.kind.as_str() != kind_of(&it.id))
+        };
+
+        let mut foreign = self.children.iter().filter(is_foreign);
+        let Some(first) = foreign.next() else { return Ok(()) };
+        let reason = "its id belongs to a sharded kind".to_owned();
+        Err(SnapshotError::CannotRun {
+            count: 1 + foreign.count(),
+            id: first.stateless.id.clone(),
+            reason,
+        })
+    }
+
+    /// Refuses a bulk restore into a kind that is in use. Tags have no order, so nothing shows whether a row is newer.
+    async fn check_empty(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
+        if !self.is_bulk || self.homes.len() == self.new_homes.len() {
+            return Ok(());
+        }
+
+        // A closed kind has only the rows of an earlier attempt.
+        let closed = member.closed_kinds().await?;
+        for kind in self.homes.keys().filter(|it| !closed.contains(it)) {
+            let query = PageQuery { with_values: false, ..PageQuery::new(kind.clone(), 1) };
+
+            if !member.retrying(|| member.page_rows(query.clone())).await?.is_empty() {
+                let reason = format!(
+                    "the sharded kind {kind:?} already has entities, which may be newer (restore single ids, \
+                     or restore into a new scope)"
+                );
+                return Err(refusal(kind, self.count, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the saved rows whose kinds are not sharded here.
+    async fn rows_as_children(
+        &self,
+        member: &Supervisor<()>,
+        saved: &[SavedHome],
+        source: &Source,
+    ) -> Result<Vec<IndexedChild>, SnapshotError> {
+        let unsharded: Vec<_> =
+            saved.iter().filter(|it| !self.homes.contains_key(&it.kind)).collect();
+        let mut children = Vec::new();
+
+        for chunk in self.chunks.iter().filter(|_| !unsharded.is_empty()) {
+            for (row, location) in source.rows(chunk.clone()).await? {
+                let Some(home) = unsharded.iter().find(|it| it.kind.as_str() == row.kind()) else {
+                    continue;
+                };
+
+                let settings =
+                    member.inner.kinds.code(&home.kind).and_then(|it| it.entity_settings());
+                let configured = settings.and_then(|it| it.spec(row.id.clone(), &home.kind));
+                let spec = configured.unwrap_or_else(|| home.spec_of(row.id.clone()));
+
+                let Some(child) = row.to_child(spec, home.saved_at) else {
+                    let reason = "it cannot be stored as a child".to_owned();
+                    return Err(SnapshotError::CannotRun { count: 1, id: row.id, reason });
+                };
+                children.push(IndexedChild::new(&child, location));
+            }
+        }
+        Ok(children)
+    }
+
+    /// Creates the homes. In a bulk restore, no entity of these kinds then runs until [`Supervisor::open_kinds`].
+    pub(super) async fn prepare(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
+        if !self.new_homes.is_empty() {
+            let stored = member.put_homes(&self.new_homes).await?;
+            if let Some(home) = self.new_homes.iter().find(|it| !stored.contains(it)) {
+                return Err(refusal(
+                    &home.kind,
+                    self.count,
+                    "its kind has got children".to_owned(),
+                ));
+            }
+        }
+
+        if self.is_bulk && !self.homes.is_empty() && !is_mutated("restore closes no kind") {
+            let mut kinds = member.closed_kinds().await?;
+            kinds.extend(self.homes.keys().cloned());
+            member.retrying(|| member.ask_rows(RowRequest::Close(kinds.clone()))).await?;
+        }
+        Ok(())
+    }
+}
+
+fn saved_rows(outline: &ClusterSnapshot, kind: &Kind) -> usize {
+    outline.homes.iter().find(|it| it.kind == *kind).map_or(0, |it| it.rows)
+}
+
+/// Returns whether a kind without a home has members or children.
+async fn is_used(member: &Supervisor<()>, kind: &Kind) -> Result<bool, SnapshotError> {
+    let name = kind.clone();
+    let is_offered = member.read(move |node| node.is_kind_offered(&name)).await?;
+    Ok(is_offered || !member.children_page(&format!("{kind}/"), None, 1).await?.is_empty())
+}
+
+impl<B> Supervisor<B> {
+    async fn closed_kinds(&self) -> Result<Vec<Kind>, SnapshotError> {
+        if self.stored_homes().await?.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let kinds = self.retrying(|| self.census()).await?.into_iter();
+        Ok(kinds.filter(|it| it.is_closed).map(|it| it.home.kind).collect())
+    }
+
+    /// Lets the entities of all kinds run again. Returns whether any kind was closed.
+    pub(super) async fn open_kinds(&self) -> Result<bool, SnapshotError> {
+        if self.closed_kinds().await?.is_empty() {
+            return Ok(false);
+        }
+
+        self.retrying(|| self.ask_rows(RowRequest::Close(Vec::new()))).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,74 @@
+//! Handler for `DELETE /v1/kinds/{kind}`, which retires a sharded kind.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, State, rejection::PathRejection},
+    http::StatusCode,
+};
+use pogo_core::{id::Kind, runtime::RetireError};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::{Interface, error::ApiError, routes::extract::QueryParams};
+
+/// How long one request deletes. The client repeats it, and shows the progress meanwhile.
+const STEP: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RetireQuery {
+    confirm: Option<u64>,
+}
+
+/// The response of `DELETE /v1/kinds/{kind}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Retirement {
+    /// The number of rows that this request has deleted, including forks and tombstones.
+    pub deleted: u64,
+    /// Whether the kind is gone. Otherwise repeat the request.
+    pub is_finished: bool,
+}
+
+pub(crate) async fn retire(
+    State(api): State<Interface>,
+    kind: Result<Path<String>, PathRejection>,
+    QueryParams(query): QueryParams<RetireQuery>,
+) -> Result<Json<Retirement>, ApiError> {
+    let kind = Kind::new(kind?.0)?;
+
+    let mut deleted = 0;
+    let retirement = api.supervisor()?.retire_kind(&kind, query.confirm, |count| deleted = count);
+    let is_finished = match timeout(STEP, retirement).await {
+        Ok(result) => result.map(|()| true)?,
+        Err(_late) if deleted > 0 => false,
+        Err(_late) => {
+            let error = format!("the store has deleted no row within {STEP:?}: repeat the request");
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error));
+        }
+    };
+    Ok(Json(Retirement { deleted, is_finished }))
+}
+
+impl From<RetireError> for ApiError {
+    fn from(error: RetireError) -> Self {
+        let text = error.to_string();
+        match error {
+            RetireError::NotSharded { .. } => {
+                Self::new(StatusCode::NOT_FOUND, "unknown_kind", text)
+            }
+            RetireError::InUse { .. } => Self::new(StatusCode::CONFLICT, "refused", text),
+            RetireError::Unconfirmed { entities, .. } => {
+                let text = format!(
+                    "nothing was changed: {text}; to proceed, confirm the number {entities}"
+                );
+                Self::new(StatusCode::CONFLICT, "unconfirmed", text)
+            }
+            RetireError::Incomplete(_) | _ => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
+            }
+        }
+    }
+}
