@@ -66,6 +66,10 @@ async fn export(
 /// Refuses a misspelt kind, whose empty export would look like a success. No member that runs the kind has to be live.
 async fn check_kind(api: &Interface, kind: &Kind) -> Result<(), ApiError> {
     let supervisor = api.supervisor()?;
+    if supervisor.known_sharded_kinds().contains(kind) {
+        return Ok(());
+    }
+
     let prefix = format!("{kind}/");
     // An id such as `account/ada` would pass for its kind.
     let is_registered = !kind.as_str().contains('/')
