@@ -111,6 +111,9 @@ fn deduplicated_transfer_keeps_the_total_despite_outages_and_wrong_clocks() {
 /// No client calls the shop, so the test's operator must find it by itself.
 #[test]
 fn entity_that_a_handler_created_continues_after_a_data_loss() {
-    let test = transfers(1_965_791_280_009, Deduplication::State).outage(DAY).clock_error(DAY / 24);
-    assert!(test.run().unwrap().has_lost_data);
+    // With the second seed, the shop reports its loss only after the operator's first look.
+    for seed in [1_965_791_280_009, 1_883_325_860_004] {
+        let test = transfers(seed, Deduplication::State).outage(DAY).clock_error(DAY / 24);
+        assert!(test.run().unwrap().has_lost_data);
+    }
 }

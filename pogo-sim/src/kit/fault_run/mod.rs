@@ -439,7 +439,13 @@ impl<'a> FaultRun<'a> {
                     Ok(())
                 });
             }
-            run.complete(join_all(reads))?.into_iter().collect()
+            let result: Result<(), _> = run.complete(join_all(reads))?.into_iter().collect();
+
+            // An alarm can wait for another child, which reports its loss only once a call has woken it.
+            if result.is_err() && run.course().last_data_loss().is_some() {
+                run.continue_other_children()?;
+            }
+            result
         })
     }
 
