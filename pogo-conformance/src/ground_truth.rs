@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn registration_of_a_failed_join_may_end() {
         let truth = GroundTruth::default();
-        let (abandoned, retried) = (session(1), session(2));
+        let abandoned = session(1);
+        let retried = session(2);
         truth.begin_join(abandoned.boot);
         truth.begin_join(retried.boot);
         truth.joined(&retried);

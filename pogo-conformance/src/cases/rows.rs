@@ -424,7 +424,9 @@ pub(crate) async fn dump_has_homes_rows_and_records_of_one_instant(world: &World
     // With this row, a typical backend needs more than one page for the rows.
     one.changes("cart/large", write(&vec![7; RESPONSE_BYTES / 4])).await?;
 
-    let (mut homes, mut rows, mut record) = (Vec::new(), Vec::new(), None);
+    let mut homes = Vec::new();
+    let mut rows = Vec::new();
+    let mut record = None;
     let mut cursor = None;
     for version in 0..=u8::MAX {
         // The record and the row have the same value whenever a page is read.

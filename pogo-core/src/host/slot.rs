@@ -79,7 +79,8 @@ impl Operation {
             Self::Checkpoint { alarm, workload, .. } => {
                 notes.alarm = alarm.map_or(notes.alarm, |it| it.due_time(now));
                 notes.workload = *workload;
-                (notes.failures, notes.error) = (0, None);
+                notes.failures = 0;
+                notes.error = None;
             }
             Self::Alarm { change, .. } => notes.alarm = change.due_time(now),
             Self::SetFailures(count, error) => {

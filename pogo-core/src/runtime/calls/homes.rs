@@ -85,7 +85,8 @@ impl Homes {
 
     /// Forgets a retired kind, if `gone` is its first shard. A member that serves shards of the kind will create it again.
     pub(in crate::runtime) fn forget(&self, gone: &ChildId) {
-        let (Some(kinds), Some(kind)) = (self.kinds.get(), shard::served_by(gone)) else { return };
+        let Some(kinds) = self.kinds.get() else { return };
+        let Some(kind) = shard::served_by(gone) else { return };
         let mut kinds = kinds.write().unwrap_or_else(PoisonError::into_inner);
 
         if let Some(shards) = kinds.get(kind)

@@ -47,7 +47,8 @@ impl<B> Supervisor<B> {
         id: &ChildId,
     ) -> Option<BoxFuture<'static, Exists>> {
         let shard = self.homes().shard_of(id)?;
-        let (member, id) = (self.over::<()>(), id.clone());
+        let member = self.over::<()>();
+        let id = id.clone();
 
         Some(Box::pin(async move {
             let began = member.clock().now().mono;
@@ -62,7 +63,8 @@ impl<B> Supervisor<B> {
 
     fn command(&self, id: &ChildId, change: fn(&mut Draft)) -> Option<BoxFuture<'static, Exists>> {
         let shard = self.homes().shard_of(id)?;
-        let (member, id) = (self.over::<()>(), id.clone());
+        let member = self.over::<()>();
+        let id = id.clone();
 
         Some(Box::pin(async move {
             let began = member.clock().now().mono;

@@ -59,7 +59,8 @@ impl Draft {
     /// Ends a run, backoff or quarantine, and lets the entity run at once.
     pub(super) fn retry(&mut self) {
         self.ends_run = true;
-        (self.row.notes.failures, self.row.notes.error) = (0, None);
+        self.row.notes.failures = 0;
+        self.row.notes.error = None;
         lift_quarantine(&mut self.row);
         self.wake();
     }

@@ -107,7 +107,8 @@ impl<B> Supervisor<B> {
         explanation.alarm_at_ms = notes.alarm.map(WallTime::as_millis);
         explanation.placement.insert(0, format!("it is placed with its shard {}", shard.id));
         // These describe the shard, and a row has neither.
-        (explanation.reports, explanation.history) = (Vec::new(), Vec::new());
+        explanation.reports.clear();
+        explanation.history.clear();
         explanation.child = describe(id.clone(), &shard.kind, notes, Some(&explanation.child), now);
         Ok(Some(explanation))
     }
