@@ -21,6 +21,7 @@ use crate::{
     error::{Failure, Intent, unavailable},
     keys::ParsedKey,
     login::Purpose,
+    position::Position,
     ranges::end_of,
     session::Shared,
     snapshot::Snapshot,
@@ -42,6 +43,7 @@ pub(crate) struct Feed {
     sender: Sender,
     /// The last revision emitted, or 0 if a new snapshot is needed.
     emitted: i64,
+    position: Position,
     members: BTreeMap<MemberName, MemberId>,
     leases: BTreeMap<MemberName, i64>,
     successors: BTreeSet<MemberName>,
@@ -78,6 +80,7 @@ impl Feed {
         Self {
             sender,
             emitted: 0,
+            position: Position::default(),
             members: BTreeMap::new(),
             leases: BTreeMap::new(),
             successors: BTreeSet::new(),
@@ -102,6 +105,7 @@ impl Feed {
             records,
             ..
         } = snapshot;
+        self.position = Position::after(revision);
         self.members = members;
         self.leases = leases;
         self.successors = successors;
@@ -193,7 +197,6 @@ impl Feed {
         let mut client =
             connection.client.watch_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         // Repeat the last revision, because it may have been fragmented and only partly received.
-        // Duplicate events are harmless.
         let start = self.emitted;
         let is_wide = self.needs_wide_watch();
         let options = || WatchOptions::new().with_start_revision(start).with_progress_notify();
@@ -331,6 +334,10 @@ impl Feed {
         else {
             return Ok(());
         };
+        if !self.position.advance(kv.mod_revision(), changed_key(shared, &parsed, kv)) {
+            return Ok(());
+        }
+
         let is_put = change.event_type() == EventType::Put;
         if is_put && let ParsedKey::Shared(key) | ParsedKey::Mirror(key) = &parsed {
             shared.note_record(kv);
@@ -476,6 +483,16 @@ impl Feed {
 
     fn emit(&self, event: Event) {
         self.sender.send(FeedItem::Event(event));
+    }
+}
+
+/// Returns the key that a change concerns. That of a mirror is its record's, because the width of a watch decides which
+/// of the two it receives.
+fn changed_key(shared: &Shared, parsed: &ParsedKey, kv: &KeyValue) -> Vec<u8> {
+    if let ParsedKey::Mirror(key) = parsed {
+        shared.keys.shared(key).into()
+    } else {
+        kv.key().to_vec()
     }
 }
 

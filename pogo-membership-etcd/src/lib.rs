@@ -32,6 +32,7 @@ mod maintenance;
 mod membership;
 mod name_conflict;
 mod owned_records;
+mod position;
 mod presence;
 mod ranges;
 mod reconnect;

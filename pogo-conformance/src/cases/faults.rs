@@ -42,6 +42,11 @@ pub(crate) async fn outage_of_the_store_degrades_and_kills_nobody(world: &World)
     let [one, two, ..] = &members;
     one.publish("r", Some(b"before")).await?;
     two.sees_owned(&one.me, "r", Some(b"before")).await?;
+    // A feed that resumes must not repeat its last write.
+    let last = world.record(one, b"before");
+    one.writes("spec/last", &last).await?;
+    two.sees_record("spec/last", &last).await?;
+
     world.cluster.set_outage(true).await?;
     all_see(&members, "that the store is unavailable", Model::is_degraded).await?;
     is_refused(one).await?;
