@@ -180,7 +180,7 @@ impl Host {
             Operation::Checkpoint { number, .. } | Operation::Confirm(Some(number)) => number,
             Operation::Alarm { number, .. } => return self.on_alarm_written(id, number, refusal),
             Operation::Hold(_) => return self.release_straggler(id),
-            Operation::Strike(ref inherited) => {
+            Operation::Strike { ref inherited, .. } => {
                 return self.on_struck(id, inherited.clone(), refusal);
             }
             Operation::Confirm(None)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Lane, Workload};
 use crate::{
-    id::{ChildId, Kind, RunId},
+    id::{BootId, ChildId, Kind, RunId},
     membership::{
         MembershipError,
         rows::{RowRequest, RowResponse},
@@ -34,6 +34,12 @@ pub(crate) enum HostInput {
     InUse(ChildId),
     /// The response to [`Effect::Store`].
     Response(Lane, Response),
+    /// A member has joined or changed.
+    MemberUp {
+        boot: BootId,
+        is_me: bool,
+    },
+    MemberGone(BootId),
     SessionEnded,
 }
 

@@ -179,6 +179,8 @@ impl Host {
             HostInput::Response(Lane::Loads, response) => self.on_loaded(response),
             HostInput::Response(Lane::Due, response) => self.on_scanned(response),
             HostInput::Response(lane, response) => self.on_committed(lane, response),
+            HostInput::MemberUp { boot, is_me } => self.trials.on_member_up(boot, is_me),
+            HostInput::MemberGone(boot) => self.trials.on_member_gone(boot),
             HostInput::SessionEnded => self.on_session_ended(),
         }
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    id::BootId,
     membership::rows::{Expected, LoadedRow, RowChange, RowEpoch, RowStatus, Tag},
     mutant::is_mutated,
     time::WallTime,
@@ -60,6 +61,9 @@ pub(crate) struct Notes {
     pub(crate) pause: Option<Pause>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) quarantined_until: Option<WallTime>,
+    /// The processes that have stored the latest strikes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) struck_by: Vec<BootId>,
 }
 
 impl Notes {

@@ -11,7 +11,7 @@ use super::{
     trials,
 };
 use crate::{
-    id::{ChildId, Kind, RunId},
+    id::{BootId, ChildId, Kind, RunId},
     membership::rows::{Expected, RowChange, RowCommit, Tag},
     node::AlarmChange,
     time::{Timestamp, WallTime},
@@ -50,8 +50,11 @@ pub(super) enum Operation {
     /// Stores the number of failed runs, and the latest error.
     SetFailures(u8, Option<Box<str>>),
     ConfirmPause,
-    /// Begins a trial. The run then inherits this checkpoint.
-    Strike(Option<Bytes>),
+    /// Begins a trial in the process `by`. The run then inherits the checkpoint.
+    Strike {
+        by: Option<BootId>,
+        inherited: Option<Bytes>,
+    },
     Acquit,
     Quarantine,
     Delete,
@@ -66,7 +69,7 @@ impl Operation {
     const fn hold(&self) -> Option<Duration> {
         match self {
             Self::Hold(time) => Some(*time),
-            Self::Strike(_) => Some(trials::HOLD),
+            Self::Strike { .. } => Some(trials::HOLD),
             Self::Acquit => Some(Duration::ZERO),
             _ => None,
         }
@@ -88,8 +91,8 @@ impl Operation {
                 notes.error.clone_from(error);
             }
             Self::ConfirmPause => notes.pause = Some(Pause::Confirmed),
-            Self::Strike(_) => trials::strike(&mut row),
-            Self::Acquit => row.status.strikes = 0,
+            Self::Strike { by, .. } => trials::strike(&mut row, *by),
+            Self::Acquit => trials::remove_strikes(&mut row),
             Self::Quarantine => trials::quarantine(&mut row, now),
             Self::Confirm(_) | Self::Hold(_) | Self::Delete => {}
         }
@@ -173,7 +176,7 @@ impl Slot {
             Operation::Alarm { .. }
             | Operation::SetFailures(..)
             | Operation::ConfirmPause
-            | Operation::Strike(_)
+            | Operation::Strike { .. }
             | Operation::Acquit
             | Operation::Quarantine => {
                 operation.applied_to(self.row.clone(), now).write(tag, None, now)

@@ -3,7 +3,10 @@
 //! A crash leaves no time to record its cause. A suspect therefore stores a *strike* before it runs, and removes its strikes
 //! once it has survived its pending work. The more strikes a suspect has, the fewer others stand trial beside it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
@@ -13,7 +16,12 @@ use super::{
     runs::HANDLER_GRACE,
     slot::{Operation, Phase},
 };
-use crate::{id::ChildId, mutant::is_mutated, node::Output, time::WallTime};
+use crate::{
+    id::{BootId, ChildId},
+    mutant::is_mutated,
+    node::Output,
+    time::WallTime,
+};
 
 /// How long each wake in a suspected shard begins a trial. The node forgets a crash after the same time.
 pub(super) const SUSPICION: Duration = Duration::from_secs(90);
@@ -41,9 +49,36 @@ const AWAITS_TRIAL: &str =
 pub(super) struct Trials {
     weights: BTreeMap<ChildId, usize>,
     total: usize,
+    /// This process, once it has joined.
+    me: Option<BootId>,
+    /// The processes of the current members. Their strikes are not evidence of a crash.
+    survivors: BTreeSet<BootId>,
 }
 
 impl Trials {
+    pub(super) fn on_member_up(&mut self, boot: BootId, is_me: bool) {
+        self.survivors.insert(boot);
+        if is_me {
+            self.me = Some(boot);
+        }
+    }
+
+    pub(super) fn on_member_gone(&mut self, boot: BootId) {
+        self.survivors.remove(&boot);
+    }
+
+    /// Removes the strikes whose processes are alive. Those have only lost the store before they could remove them.
+    fn retract_strikes(&self, row: &mut Row) {
+        let before = row.notes.struck_by.len();
+        row.notes.struck_by.retain(|boot| !self.survivors.contains(boot));
+        let retracted = u8::try_from(before - row.notes.struck_by.len()).unwrap_or(u8::MAX);
+
+        if retracted > 0 && !is_mutated("strike of a live process counts") {
+            row.status.strikes = row.status.strikes.saturating_sub(retracted);
+            lift_quarantine(row);
+        }
+    }
+
     /// Returns `false` if there is no room for a row that has these `strikes` so far.
     fn begin(&mut self, id: &ChildId, strikes: u8) -> bool {
         let weight = match strikes {
@@ -72,13 +107,22 @@ impl Trials {
     }
 }
 
-pub(super) const fn strike(row: &mut Row) {
+pub(super) fn strike(row: &mut Row, by: Option<BootId>) {
     // The write creates a row, which must be deleted unless the run stores something.
     if !row.exists() {
         row.notes.workload = Workload::Cleanup;
     }
     row.status.strikes = row.status.strikes.saturating_add(1);
     row.notes.quarantined_until = None;
+
+    let struck_by = &mut row.notes.struck_by;
+    struck_by.extend(by);
+    struck_by.drain(..struck_by.len().saturating_sub(MAX_STRIKES.into()));
+}
+
+pub(super) fn remove_strikes(row: &mut Row) {
+    row.status.strikes = 0;
+    row.notes.struck_by.clear();
 }
 
 pub(super) fn quarantine(row: &mut Row, now: WallTime) {
@@ -97,14 +141,15 @@ impl Host {
     /// Starts the run of a loaded row, unless it must stand trial first or is quarantined.
     pub(super) fn start_or_try(&mut self, id: &ChildId, inherited: Option<Bytes>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
-        let strikes = slot.row.status.strikes;
         let shard = slot.shard_run.and_then(|run| self.shards.get(&run));
         let is_suspected = shard.is_some_and(|it| it.suspected_until > self.now.mono);
 
-        if strikes == 0 && (!is_suspected || is_mutated("wake stores no strike")) {
+        if slot.row.status.strikes == 0 && (!is_suspected || is_mutated("wake stores no strike")) {
             return self.start_run(id, inherited);
         }
 
+        self.trials.retract_strikes(&mut slot.row);
+        let strikes = slot.row.status.strikes;
         match slot.row.notes.quarantined_until {
             Some(until) if until > self.now.wall => self.abandon_load(id, Refusal::Quarantined),
             None if strikes >= MAX_STRIKES => {
@@ -113,7 +158,7 @@ impl Host {
             }
             _ if self.trials.begin(id, strikes) => {
                 slot.phase = Phase::Striking;
-                self.submit(id, Operation::Strike(inherited));
+                self.submit(id, Operation::Strike { by: self.trials.me, inherited });
             }
             _ => self.abandon_load(id, Refusal::Waiting(AWAITS_TRIAL.to_owned())),
         }

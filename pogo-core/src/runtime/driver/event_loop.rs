@@ -365,6 +365,8 @@ impl Driver {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "`RunTable::execute` lists every output")]
     fn execute(&mut self, now: Now, output: Output) -> bool {
+        let Some(output) = self.runs.execute(now.mono, output) else { return false };
+
         match output {
             Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
             Output::Membership(id, request) => self.sessions.request(id, request),
@@ -374,10 +376,7 @@ impl Driver {
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
             Output::SignalsChanged => self.dispatcher.signals.refresh(self.node.inspect()),
-            Output::Rejoin => {
-                self.runs.execute(now.mono, output);
-                self.sessions.rejoin();
-            }
+            Output::Rejoin => self.sessions.rejoin(),
             Output::StartChild(start) => self.start_child(start),
             Output::Reply(id, reply) => self.dispatcher.reply(id, reply, self.node.inspect()),
             Output::Event(event) => {
@@ -394,7 +393,7 @@ impl Driver {
                 self.dispatcher.observe(now.mono, event, self.node.inspect());
             }
             Output::Stopped => return true,
-            for_run => drop(self.runs.execute(now.mono, for_run)),
+            _ => {}
         }
         false
     }

@@ -11,7 +11,7 @@ use super::run_table::RunTable;
 use crate::{
     host::{Cause, Effect, Host, HostInput, Refusal, Wake},
     id::{ChildId, MemberName, RunId},
-    node::{Input, Output, StartChild},
+    node::{Event, Input, Output, StartChild},
     runtime::{
         child::reason::shorten,
         handle::supervisor::Supervisor,
@@ -66,8 +66,8 @@ impl Hosting {
 
     /// Takes the node's output if it concerns a shard. Returns any other.
     pub(super) fn intercept(&self, output: Output) -> Option<Output> {
-        if matches!(output, Output::Rejoin) {
-            self.send(HostNotice::Input(HostInput::SessionEnded));
+        if let Some(input) = membership_change(&output) {
+            self.send(HostNotice::Input(input));
         }
 
         if let Output::StartChild(StartChild { child, .. })
@@ -179,6 +179,18 @@ impl Hosting {
         let member = self.member.clone();
         let problem = Problem { topic, child, member, reason, count: 1 };
         self.send(Notice::Problem(Box::new(problem)));
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other outputs do not change the members")]
+const fn membership_change(output: &Output) -> Option<HostInput> {
+    match output {
+        Output::Event(Event::Member(member)) => {
+            Some(HostInput::MemberUp { boot: member.id.boot, is_me: member.is_me })
+        }
+        Output::Event(Event::MemberGone { member, .. }) => Some(HostInput::MemberGone(member.boot)),
+        Output::Rejoin => Some(HostInput::SessionEnded),
+        _ => None,
     }
 }
 

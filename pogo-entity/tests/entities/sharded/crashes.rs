@@ -10,11 +10,16 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::{id::ChildId, node::Status, runtime::ChildKinds};
+use pogo_core::{
+    id::ChildId,
+    node::Status,
+    runtime::{ChildKinds, internal::sharding},
+    spec::limits::CALLS_WAITING,
+};
 use pogo_entity::{Context, EffectId};
 use pogo_sim::{
     kit::{SimCluster, crash_member},
-    plan::BackendKind,
+    plan::{BackendKind, Op, StoreOp},
     trace_event::Fact,
 };
 use pogo_test_support::by_tier;
@@ -176,9 +181,13 @@ impl Cluster {
         assert!(before.iter().zip(self.bystander_counts()).all(|(old, new)| new > *old));
     }
 
-    fn restart_fatal(&mut self) {
-        let (member, id) = (self.sim.supervisor("m0").unwrap(), self.fatal_id());
+    fn restart(&mut self, id: ChildId) {
+        let member = self.sim.supervisor("m0").unwrap();
         self.sim.block_on(async move { member.restart_child(&id).await }).unwrap().unwrap();
+    }
+
+    fn restart_fatal(&mut self) {
+        self.restart(self.fatal_id());
         self.run_for(MINUTE);
     }
 }
@@ -278,4 +287,46 @@ fn unrelated_crashes_quarantine_and_delay_no_entity() {
     cluster.bystander_counts();
     assert!(cluster.sim.now() < deadline);
     assert_eq!(counts(&mut cluster.sim).quarantined, 0);
+}
+
+#[test]
+fn failover_of_a_busy_entity_fails_no_call() {
+    const WRITES: usize = CALLS_WAITING + 50;
+    let mut cluster = Cluster::with(0);
+    let holder = cluster.sim.holders("job/busy").unwrap().remove(0);
+    cluster.sim.crash(holder.as_str()).unwrap();
+
+    let writes = (0..WRITES).map(|_| cluster.job("busy").add().into_future());
+    let results = cluster.sim.block_on(join_all(writes)).unwrap();
+    let highest = results.into_iter().map(Result::unwrap).max();
+    assert_eq!(highest, WRITES.try_into().ok());
+}
+
+#[test]
+fn trials_that_a_store_fault_interrupts_quarantine_no_entity() {
+    let mut cluster = Cluster::with(0);
+    cluster.sim.block_on(cluster.job(FATAL).repeat(true)).unwrap().unwrap();
+    cluster.run_for(MINUTE * 3);
+    assert!(matches!(cluster.status(), Status::Quarantined { .. }));
+
+    // After this restart, one more crash would quarantine the entity again.
+    cluster.bug.is_fixed.store(true, Relaxed);
+    cluster.restart(cluster.fatal_id());
+    let deadline = cluster.sim.now() + MINUTE;
+    while homes::runners(&cluster.sim, &cluster.fatal_id()).is_empty() {
+        assert!(cluster.sim.now() < deadline, "the trial does not begin");
+        cluster.run_for(SECOND / 10);
+    }
+
+    // The store refuses the removal of the strike.
+    cluster.sim.happen(Op::Store(StoreOp::Full(true))).unwrap();
+    cluster.run_for(MINUTE * 2);
+    cluster.sim.happen(Op::Store(StoreOp::Full(false))).unwrap();
+    cluster.run_for(SECOND * 5);
+
+    let member = cluster.sim.supervisor("m0").unwrap();
+    cluster.restart(sharding::placed_child(&member, &cluster.fatal_id()));
+    cluster.run_for(MINUTE);
+    assert_eq!(counts(&mut cluster.sim).quarantined, 0);
+    assert!(cluster.sim.block_on(cluster.job(FATAL).add()).unwrap().is_ok());
 }
