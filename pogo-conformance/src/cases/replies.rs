@@ -1,6 +1,6 @@
 //! Cases for requests that reach the store, but whose replies are late or lost.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use pogo_core::{
     membership::{ClaimOutcome, MembershipError, PutOutcome},
@@ -88,7 +88,15 @@ async fn put_loses_its_reply(world: &World, observer: &Member, records: usize) -
         !denies_any_change(&response) && !is_stale,
         "a put of {records} has changed the store, but returns {response:?} instead of Ambiguous"
     );
-    Ok(())
+    if response.iter().flatten().any(|it| *it == PutOutcome::Applied) {
+        return Ok(());
+    }
+
+    // If the session has ended meanwhile, the snapshot of the next one has the records.
+    world.cluster.delay_replies(&writer.me.name, Duration::ZERO).await?;
+    world.cluster.drop_replies(&writer.me.name, false).await?;
+    let is_informed = |model: &Model| is_applied(model) || model.evicted || model.ended;
+    writer.sees("its own ambiguous write", is_informed).await
 }
 
 async fn publish_loses_its_reply(world: &World, observer: &Member) -> Outcome {

@@ -36,6 +36,7 @@ enum Flaw {
     RepeatsIncarnations,
     SharesNames,
     HidesEvictions,
+    HidesAmbiguousWrites,
     MixesScopes,
     IgnoresLeaves,
     LosesTheDeadsRecords,
@@ -218,6 +219,7 @@ const CAUGHT: &[(Flaw, &str, &str)] = &[
         "grant_without_a_reply_is_ambiguous",
         "instead of Ambiguous",
     ),
+    (Flaw::HidesAmbiguousWrites, "write_without_a_reply_is_ambiguous", "its own ambiguous write"),
     (Flaw::LosesClaimsWithTheData, "isolated_holder_keeps_its_claim_after_a_wipe", "two holders"),
     (
         Flaw::LosesClaimsWithTheData,
@@ -338,13 +340,17 @@ impl Cluster for BrokenCluster {
         member: &MemberName,
         is_dropping: bool,
     ) -> Result<(), HarnessError> {
-        let members = &mut self.server.state().without_replies;
         if is_dropping {
-            members.insert(member.clone());
-        } else {
-            members.remove(member);
+            self.server.state().without_replies.insert(member.clone());
+            return Ok(());
         }
-        Ok(())
+
+        self.server.state().without_replies.remove(member);
+        if self.flaw == Some(Flaw::HidesAmbiguousWrites) {
+            return Ok(());
+        }
+        // The wrapped backend sends a member its own writes only in a snapshot.
+        self.sound.lose_feed(member).await
     }
 
     async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {

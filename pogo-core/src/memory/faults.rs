@@ -85,6 +85,12 @@ impl Hub {
         }
     }
 
+    /// Delivers each future write of a shared record to its writer too. Call this if responses can be lost, because the
+    /// feed is then the writer's only way to learn the outcome.
+    pub const fn echo_writes(&mut self) {
+        self.echoes_writes = true;
+    }
+
     /// Sets the delivery delay of future events.
     pub const fn set_delay(&mut self, delay: &RangeInclusive<Duration>) {
         self.network.shortest = *delay.start();

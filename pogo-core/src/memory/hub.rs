@@ -40,6 +40,8 @@ pub struct Hub {
     pub(super) boots: BTreeMap<BootId, u64>,
     pub(super) losses: u64,
     pub(super) outage: bool,
+    /// Whether a session receives its own writes of shared records.
+    pub(super) echoes_writes: bool,
     pub(super) cut_off: BTreeSet<MemberName>,
     /// The times at which to check for expired deadlines.
     pub(super) alarms: BTreeSet<Timestamp>,
@@ -65,6 +67,7 @@ impl Hub {
             boots: BTreeMap::new(),
             losses: 0,
             outage: false,
+            echoes_writes: false,
             cut_off: BTreeSet::new(),
             alarms: BTreeSet::new(),
         }

@@ -234,7 +234,7 @@ impl Hub {
             for (id, reader) in &mut self.sessions {
                 // Echo the write if a snapshot is in flight. That snapshot lacks it and would make
                 // it look deleted.
-                let should_notify = *id != session || reader.is_reading;
+                let should_notify = *id != session || reader.is_reading || self.echoes_writes;
                 if should_notify && reader.side == side && !reader.dead {
                     let event = Event::Shared(written.clone());
                     reader.feed.push(at, &network, Channel::Shared(name.clone()), event);

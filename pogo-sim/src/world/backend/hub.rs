@@ -42,8 +42,13 @@ impl HubBackend {
             seed: plan.seed,
             ..HubConfig::default()
         };
+        let mut hub = Hub::new(config);
+        if options.lost_replies > 0 {
+            hub.echo_writes();
+        }
+
         Self {
-            hub: Hub::new(config),
+            hub,
             lease_ttl: options.lease_ttl,
             sessions: BTreeMap::new(),
             last: BTreeMap::new(),
