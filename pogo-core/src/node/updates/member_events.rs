@@ -41,6 +41,7 @@ impl Node {
                 self.with_child(&id, |view| run::retract_crash(view, boot));
             }
             self.failures.history.retract(&info.id);
+            self.failures.probation.on_peer_added();
             self.failures.last_crash.take_if(|crash| crash.member.boot == boot);
         }
 

@@ -122,6 +122,13 @@ impl Probation {
         self.state == State::AfterStalls { is_known: true }
     }
 
+    /// Waits for equal views again. A peer that returns from a partition may have missed the announcement.
+    pub(super) const fn on_peer_added(&mut self) {
+        if let State::AfterStalls { is_known } = &mut self.state {
+            *is_known = false;
+        }
+    }
+
     /// Ends a running probation at an operator's request.
     pub(super) const fn lift(&mut self) {
         if self.is_active() {
