@@ -86,8 +86,12 @@ impl Failures {
             counted.backoff.reset();
         }
 
+        // A start can hang for longer than the window. Its group stops waiting only at a count of two (R30).
+        let is_in_series = counted.since.is_some() && policy.intensity.is_none();
+        let previous = counted.recent.back().copied().filter(|_| is_in_series);
+
         counted.restarts = counted.restarts.saturating_add(1);
-        counted.recent.retain(|at| now.since(*at) < policy.window);
+        counted.recent.retain(|at| now.since(*at) < policy.window || Some(*at) == previous);
         counted.recent.push_back(now);
         counted.last = reason.to_string();
         counted.is_refused = matches!(reason, ExitReason::Unstartable(_));
@@ -176,5 +180,23 @@ impl Failures {
         counted.backoff.reset();
         counted.since = None;
         counted.fails_long = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_failure_of_a_series_counts_however_long_its_start_took() {
+        let policy = RestartPolicy::default();
+        let mut failures = Failures::default();
+        let reason = ExitReason::Normal;
+
+        let counts = [2, 4, 6].map(|windows| {
+            failures.record(&policy, Timestamp::ZERO + policy.window * windows, &reason);
+            failures.published_count()
+        });
+        assert_eq!(counts, [1, 2, 2]);
     }
 }
