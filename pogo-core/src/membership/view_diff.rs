@@ -96,6 +96,16 @@ impl ViewDiff {
         }
     }
 
+    /// Returns whether a snapshot is in progress.
+    pub(crate) const fn is_reading(&self) -> bool {
+        self.marks.is_some()
+    }
+
+    /// Returns whether the snapshot in progress follows a loss of data.
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.rolled_back)
+    }
+
     /// Returns whether a snapshot is in progress and has not yet included this member.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))

@@ -285,8 +285,37 @@ impl Node {
         }
     }
 
+    /// Reads a spec again if a snapshot has it with a stamp below its known tombstone. This member may have missed the
+    /// collection of that tombstone, after which a restore has stored the old record again.
+    pub(super) fn check_for_missed_collection(&mut self, key: &Key, stored: Stamp) {
+        let is_catching_up =
+            self.session.diff.is_reading() && self.session.may_have_stale_records();
+        if is_catching_up && let Some(tombstone) = self.tombstone_above(key, stored) {
+            self.send_queue.get(key.clone(), Lookup::Gone(tombstone));
+        }
+    }
+
+    /// Forgets the record `known`, if a read that has found the stamp `stored` confirms its removal.
+    pub(super) fn on_removal_checked(&mut self, key: &Key, known: Stamp, stored: Option<Stamp>) {
+        if stored.is_none_or(|stored| self.tombstone_above(key, stored).is_some()) {
+            self.drop_if_unchanged(key, known);
+        }
+    }
+
+    /// Returns the stamp of a stopped child's spec record, if only its collection explains that a store has an older one.
+    fn tombstone_above(&self, key: &Key, stored: Stamp) -> Option<Stamp> {
+        if !self.session.has_compare_and_set() || self.session.diff.is_rolled_back() {
+            return None;
+        }
+
+        let Ok(SharedKey::Spec(id)) = SharedKey::parse(key) else { return None };
+        let child = self.children.get(&id).filter(|child| is_stopped(child))?;
+        let tombstone = child.desired()?.stamp();
+        (tombstone > stored && !self.send_queue.is_writing(key)).then_some(tombstone)
+    }
+
     /// Forgets a record that the backend no longer has, unless a newer one has arrived since.
-    pub(super) fn drop_if_unchanged(&mut self, key: &Key, stamp: Stamp) {
+    fn drop_if_unchanged(&mut self, key: &Key, stamp: Stamp) {
         let known = match SharedKey::parse(key) {
             Ok(SharedKey::Fork(id, branch)) => self.forks.of(&id).stamp(branch),
             _ => self.child_record(key).map(|(_, known)| known),

@@ -316,6 +316,11 @@ impl SendQueue {
         })
     }
 
+    /// Returns whether a write of this key is unacknowledged.
+    pub(in crate::node) fn is_writing(&self, key: &Key) -> bool {
+        self.unwritten().any(|it| it.put.key == *key)
+    }
+
     /// Returns whether any write is unacknowledged.
     pub(in crate::node) fn has_puts(&self) -> bool {
         self.unwritten().next().is_some()

@@ -149,7 +149,7 @@ pub(in crate::node) enum Lookup {
     },
     /// A state record of this many bytes, of which the feed has delivered only a summary (R9).
     Value(usize),
-    /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
+    /// A record with this stamp, which has probably been garbage-collected (R19).
     Gone(Stamp),
     /// The stamp of a state record, for the confirmation `number` of a run (R38).
     Stamp { id: ChildId, run: RunId, number: u64, quorum: Option<NonZeroU32> },

@@ -63,6 +63,7 @@ impl Node {
             membership::Event::MemberDown(member, reason) => self.on_member_down(&member, reason),
             membership::Event::Shared(records) => {
                 for (key, record) in records {
+                    self.check_for_missed_collection(&key, record.stamp);
                     self.merge_shared(&key, record);
                 }
             }

@@ -255,12 +255,15 @@ impl Node {
     }
 
     fn on_found(&mut self, key: &Key, lookup: Lookup, record: Option<Record>) {
+        if let Lookup::Gone(known) = lookup {
+            self.on_removal_checked(key, known, record.as_ref().map(|it| it.stamp));
+        }
         if let Some(record) = record.clone() {
             self.merge_answered(key, record);
         }
+
         match lookup {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
-            Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
             Lookup::Value(_) | Lookup::Gone(_) => {}
             Lookup::Stamp { id, run, number, .. } => {
                 let stamp = record.map(|it| it.stamp);
