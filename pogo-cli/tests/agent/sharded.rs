@@ -116,6 +116,39 @@ fn commands_repair_pause_restart_and_stop_a_row_by_its_id() {
 }
 
 #[test]
+fn mistaken_call_and_repeated_stop_change_no_other_row() {
+    let host = host("row-mistakes");
+    let before = export(&host);
+
+    for request in [
+        r#"{"name": "add", "args": "four"}"#,
+        r#"{"name": "add", "args": 4, "idempotency_key": "k"}"#,
+    ] {
+        assert_ne!(host.run(&["call", "cart/ada", request]).0, 0, "{request}");
+    }
+
+    assert_eq!(add(&host, "bob ", 7), 7);
+    host.expect(0, &["stop", "cart/bob ", "--wait", "60s"]);
+    host.expect(1, &["stop", "cart/bob "]);
+    assert_eq!(export(&host), before);
+}
+
+#[test]
+fn wait_passes_while_rows_keep_starting() {
+    let host = host("row-traffic");
+    let member = host.member.clone();
+    let traffic = host.runtime.spawn(async move {
+        for name in 0..u32::MAX {
+            Cart::named(&member, name).unwrap().add(1).within(WITHIN).await.unwrap();
+        }
+    });
+
+    host.expect(0, &["wait"]);
+    assert!(!traffic.is_finished());
+    traffic.abort();
+}
+
+#[test]
 fn listings_status_kinds_and_metrics_show_rows() {
     const LINE: &str = "cart: 3 entities, 8 of 8 shards running, 1 paused";
     let host = host("row-views");
@@ -155,6 +188,10 @@ fn snapshot_restores_rows_in_either_home_but_not_over_other_rows() {
     add(&source, "ada", 10);
     source.expect(0, &["snapshot", "restore", &file, "--id", "cart/ada", "--overwrite"]);
     assert_eq!(export(&source), saved);
+
+    let observer = Service::start(pogo::Supervisor::builder("other").backend("memory://row-scope"));
+    let refusal = observer.expect(1, &["snapshot", "restore", &file, "--allow-pending"]);
+    assert!(refusal.contains("scope"), "{refusal}");
 
     let children = Service::start(member("row-children", "a").kind(UnshardedCart::kind()));
     children.expect(0, &["snapshot", "restore", &file]);

@@ -13,13 +13,16 @@ use pogo_core::{
     },
 };
 use pogo_entity::Entity;
-use pogo_sim::{kit::SimCluster, plan::StoreOp};
+use pogo_sim::{
+    kit::SimCluster,
+    plan::{Op, StoreOp},
+};
 use serde_json::{Value, json};
 
 use super::{bank, names, neighbour, purse_id, timer, timers};
 use crate::{
     bank::{Act, Bank, Purse, work},
-    fixture::{Account, Cluster, MINUTE, SECOND, Then},
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, id},
     homes,
     replacement::{account, retained_sum, set},
 };
@@ -143,6 +146,44 @@ fn repair_succeeds_while_clients_write_without_a_pause() {
     cluster.run_for(SECOND * 5);
     let acknowledged: u64 = clients.into_iter().map(|it| cluster.sim.finished(it).unwrap()).sum();
     assert_eq!((retained_sum(&mut cluster, &fork), cluster.sum()), (1 + acknowledged, 1_000_008));
+}
+
+#[test]
+fn overlapping_repairs_both_succeed_and_retain_each_replaced_state() {
+    let mut cluster = homes::with_rows(Cluster::new);
+    cluster.add(Then::Reply).unwrap();
+
+    let repairs = [("m0", 100), ("m1", 200)].map(|(via, sum)| {
+        let member = cluster.sim.supervisor(via).unwrap();
+        cluster.sim.spawn(async move { member.set_state(&id(), &account(sum)).await })
+    });
+    cluster.run_for(SECOND * 5);
+
+    let mut sums = vec![cluster.sum()];
+    for repair in repairs {
+        let fork = cluster.sim.finished(repair).unwrap().unwrap().fork.unwrap();
+        sums.push(retained_sum(&mut cluster, &fork));
+    }
+    sums.sort_unstable();
+    assert_eq!(sums, [1, 100, 200]);
+}
+
+#[test]
+fn pause_on_a_full_store_fails_and_says_whether_it_may_have_applied() {
+    let mut bank = bank(3, identity);
+    for name in names(10) {
+        bank.act(&name, Act::Add(1)).unwrap();
+
+        // The simulated store applies some of the writes for which it has no space.
+        bank.sim.happen(Op::Store(StoreOp::Full(true))).unwrap();
+        let error = bank.on_child(&name, async |it, id| it.pause_child(&id).await).unwrap_err();
+        bank.sim.happen(Op::Store(StoreOp::Full(false))).unwrap();
+        bank.run_for(SECOND * 5);
+
+        assert_eq!(counts(&mut bank.sim).paused == 1, error.may_have_applied(), "{error}");
+        bank.on_child(&name, async |it, id| it.resume_child(&id).await).unwrap();
+        assert_eq!(bank.balance(&name), 1);
+    }
 }
 
 #[test]

@@ -13,6 +13,8 @@ use crate::{
 };
 
 const CARTS: usize = 100;
+/// Part of a state. Listings need no permission to read states, so they must not show it.
+const SECRET: &str = "card-4111";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Cart {
@@ -36,7 +38,7 @@ struct NewCart {
 #[pogo::entity(kind = "cart", sharded)]
 impl NewCart {
     fn add(&mut self) -> u32 {
-        self.items.push('x');
+        self.items.push_str(SECRET);
         0
     }
 }
@@ -102,5 +104,11 @@ fn rows_that_no_release_can_decode_halt_no_rollout_and_are_counted() {
 
     assert!(add(&mut sim, 0).is_err());
     assert!(counts(&mut sim).failing > 0);
+
+    let (member, id) = (sim.supervisor("m0").unwrap(), "cart/0".parse().unwrap());
+    let row = sim.block_on(async move { internal::sharding::lookup(&member, &id).await });
+    let listed = format!("{:?}", row.unwrap().unwrap());
+    assert!(listed.contains("expected u32") && !listed.contains(SECRET), "{listed}");
+
     assert_eq!(upgrade(&mut sim), [""; 0]);
 }
