@@ -85,16 +85,23 @@ impl Node {
 
     /// Ends a move once its successor is ready or has failed, or waits for something other than its own start.
     pub(super) fn track_arrival(&mut self, id: &ChildId) {
+        if !self.moves.is_arriving(id) {
+            return;
+        }
+
+        // A successor whose owner has changed again is never launched here. If it counted, two members that
+        // exchange such children would wait for each other.
+        let child = self.children.get(id);
+        let is_owner = child.is_some_and(|child| child.owner() == Some(self.boot));
         let is_starting = |local: &Local| {
-            matches!(local.phase(), Phase::Preparing(_) | Phase::Starting { .. })
+            let awaits_launch = is_owner && matches!(local.phase(), Phase::Preparing(_));
+            (awaits_launch || matches!(local.phase(), Phase::Starting { .. }))
                 && local.failures().is_clear()
                 && local.extras().waits_for.is_none()
                 && !local.state.awaits_operator()
         };
 
-        if self.moves.is_arriving(id)
-            && !self.children.get(id).and_then(Child::local).is_some_and(is_starting)
-        {
+        if !child.and_then(Child::local).is_some_and(is_starting) {
             self.moves.arriving.remove(id);
         }
     }
