@@ -299,18 +299,22 @@ impl Client {
         mut self,
         delay: Duration,
         time: Duration,
-    ) -> Option<ClusterSnapshot> {
+    ) -> Result<ClusterSnapshot, String> {
         let until = Instant::now() + time;
         sleep(delay).await;
+
+        let mut reason = String::new();
         while Instant::now() < until {
             let member = self.member().await;
-            let saved = until_exit(&member, member.save_snapshot()).await.and_then(Result::ok);
-            if let Some(snapshot) = saved.filter(|it| it.summary().exact) {
-                return Some(snapshot);
-            }
+            reason = match until_exit(&member, member.save_snapshot()).await {
+                Some(Ok(snapshot)) if snapshot.summary().exact => return Ok(snapshot),
+                Some(Ok(snapshot)) => snapshot.why_inexact().unwrap_or_default().to_owned(),
+                Some(Err(error)) => error.to_string(),
+                None => "the member has stopped".to_owned(),
+            };
             sleep(RETRY_DELAY).await;
         }
-        None
+        Err(reason)
     }
 
     /// Cancels random messages of an entity for `time`.

@@ -227,7 +227,8 @@ impl FaultTest {
     fn needs_quorum(&self) -> Result<bool, KitError> {
         let of_workloads = self.workloads.iter().map(|it| it.model().exclusivity);
         let mut modes = self.listed().map(|it| it.exclusivity).chain(of_workloads);
-        if modes.any(|it| it == Some(Exclusivity::Singleton)) {
+        // Without a quorum, no save of entities is exact.
+        if self.has_backup || modes.any(|it| it == Some(Exclusivity::Singleton)) {
             return Ok(true);
         }
         Ok((self.kinds)()?

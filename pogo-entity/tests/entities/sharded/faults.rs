@@ -114,13 +114,17 @@ fn total_is_zero(states: &States) -> Result<(), String> {
 }
 
 fn check(settings: Settings) {
+    check_seeds(settings, seeds(by_tier(4, 1_000)));
+}
+
+fn check_seeds(settings: Settings, seeds: impl IntoIterator<Item = u64>) {
     let kinds = move || {
         let rows = ChildKinds::default().kind(Wallet::<true>::kind(()))?;
         rows.kind(Wallet::<false>::kind(())).map(settings)
     };
 
     let mut failures = Vec::new();
-    for seed in seeds(by_tier(4, 1_000)) {
+    for seed in seeds {
         let test = FaultTest::new(seed, kinds)
             .clients(Wallet::<true>::clients())
             .clients(Wallet::<false>::clients())
@@ -147,4 +151,10 @@ fn total_is_constant_with_duplicate_shards() {
 #[test]
 fn total_is_constant_with_few_running_entities() {
     check(|it| it.max_running_entities(4));
+}
+
+/// In the first seed, store faults interrupt four trials of one row. In the second, a fault interrupts a resume.
+#[test]
+fn no_row_stays_quarantined_or_paused_after_the_faults() {
+    check_seeds(|it| it.max_running_entities(4), [45_000_023, 52_000_292]);
 }

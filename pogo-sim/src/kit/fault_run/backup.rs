@@ -7,8 +7,8 @@ use pogo_core::runtime::ClusterSnapshot;
 use super::{FAULT_TIME, FaultRun, unavailable};
 use crate::{invariant::Violation, kit::Beside};
 
-/// A save in progress. It has no result if no attempt was exact.
-type Backup = Beside<Option<ClusterSnapshot>>;
+/// A save in progress. If no attempt was exact, it fails with the reason of the last one.
+type Backup = Beside<Result<ClusterSnapshot, String>>;
 
 impl FaultRun<'_> {
     pub(super) fn begin_backup(&mut self) -> Backup {
@@ -20,10 +20,15 @@ impl FaultRun<'_> {
     pub(super) fn check_backup(&mut self, backup: Backup) -> Result<bool, Violation> {
         let saved = self.complete(backup.0)?;
         let saved = saved.map_err(|it| unavailable(None, format!("the save has failed: {it}")))?;
-        let Some(snapshot) = saved else {
-            let error = || unavailable(None, "no save was exact, even without faults".to_owned());
-            return if self.test.has_faults() { Ok(false) } else { Err(error()) };
+        let snapshot = match saved {
+            Ok(snapshot) => snapshot,
+            Err(_) if self.test.has_faults() => return Ok(false),
+            Err(reason) => {
+                let what = format!("no save was exact, even without faults: {reason}");
+                return Err(unavailable(None, what));
+            }
         };
+
         let plan = self.test.restore_plan();
         let mut target = Self::create(self.test, &plan, None)
             .map_err(|error| unavailable(None, error.to_string()))?;

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Config, Listing, Status},
-    runtime::{ChildKinds, ChildRunner},
+    runtime::{ChildKinds, ChildRunner, internal::sharding},
     spec::Exclusivity,
 };
 use rustc_hash::FxBuildHasher;
@@ -319,7 +319,7 @@ impl<'a> FaultRun<'a> {
                     member.apply_set(&set, FINAL_REVISION, specs).await?;
                 }
                 for id in &children {
-                    let Some(child) = member.lookup(id).await? else { continue };
+                    let Some(child) = sharding::lookup(&member, id).await? else { continue };
                     if child.status == Status::Paused {
                         member.resume_child(id).await?;
                     } else if matches!(child.status, Status::Quarantined { .. }) {
