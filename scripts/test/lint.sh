@@ -82,7 +82,8 @@ stage_rules() {
         '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
 
     # The excluded files sleep in virtual time, except for the benchmark of overload and the cart's effect, which sleep as their work.
-    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|kit/on_demand|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    # The benchmark of failovers sleeps for its warm-up and between its writes.
+    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/failover|kit/on_demand|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 
