@@ -191,7 +191,13 @@ fn snapshot_restores_rows_in_either_home_but_not_over_other_rows() {
 
     let observer = Service::start(pogo::Supervisor::builder("other").backend("memory://row-scope"));
     let refusal = observer.expect(1, &["snapshot", "restore", &file, "--allow-pending"]);
-    assert!(refusal.contains("scope"), "{refusal}");
+    assert!(refusal.contains("other-scope"), "{refusal}");
+
+    // A migration restores into a new scope whose members run the kind.
+    let migrated = pogo::Supervisor::builder("other").backend("memory://row-migration");
+    let migrated = Service::start(migrated.kind(Cart::kind()));
+    migrated.expect(0, &["snapshot", "restore", &file]);
+    assert_eq!(export(&migrated), saved);
 
     let children = Service::start(member("row-children", "a").kind(UnshardedCart::kind()));
     children.expect(0, &["snapshot", "restore", &file]);

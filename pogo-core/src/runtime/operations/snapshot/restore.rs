@@ -234,7 +234,7 @@ impl<B> Supervisor<B> {
         let mut target = Target::read(member, children).await?;
         let from_scope = target.other_scope(outline);
         if let Some(saved) = from_scope.filter(|_| !options.other_scope) {
-            target.check_scope(saved, children).await?;
+            target.check_scope(saved, children, rows).await?;
         }
         let has_quorum_children = target.check_runnable(children, options).await?;
         let is_whole = outline.coverage != Coverage::Selection;

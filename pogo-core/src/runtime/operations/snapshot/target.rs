@@ -5,7 +5,10 @@ use std::{
     num::NonZeroU32,
 };
 
-use super::{BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions, unavailable};
+use super::{
+    BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions, row_targets::RowTargets,
+    unavailable,
+};
 use crate::{
     id::{ChildId, Kind, Scope},
     membership::{Capabilities, MembershipError},
@@ -15,6 +18,7 @@ use crate::{
     },
     record::Record,
     runtime::handle::supervisor::Supervisor,
+    shard,
     spec::{ChildSpec, Exclusivity},
 };
 
@@ -62,20 +66,26 @@ impl Target {
         &self,
         saved: &str,
         children: &[IndexedChild],
+        rows: &RowTargets,
     ) -> Result<(), SnapshotError> {
-        let mut entities = children.iter().filter(|it| it.entity.is_some());
-        let count = entities.clone().count();
-        let Some(first) = entities.next() else { return Ok(()) };
-        let kinds = entity_kinds(children);
+        let entities = children.iter().filter(|it| it.entity.is_some());
+        let count = entities.clone().count() + rows.count;
+        let row_prefixes = rows.homes.keys().flat_map(|kind| ChildId::new(format!("{kind}/")));
+        let first = entities.map(|it| it.stateless.id.clone()).chain(row_prefixes).next();
+        let Some(id) = first else { return Ok(()) };
+
+        let mut kinds = entity_kinds(children);
+        kinds.extend(rows.homes.keys().flat_map(|kind| shard::shard_kind(kind.as_str())));
         if self.member.read(move |node| kinds.iter().any(|it| node.is_kind_offered(it))).await? {
             return Ok(());
         }
+
         let own = self.member.inner.scope.as_ref().map_or("", Scope::as_str);
         let reason = format!(
             "the snapshot is from the scope {saved:?}, and no member of the scope {own:?} runs the kinds of its entities \
              (restore through a member of the scope {saved:?}, or use the other-scope option)"
         );
-        Err(SnapshotError::CannotRun { count, id: first.stateless.id.clone(), reason })
+        Err(SnapshotError::CannotRun { count, id, reason })
     }
 
     /// Refuses children that the cluster cannot run. Returns whether any child stores its state on a quorum.
