@@ -127,6 +127,13 @@ fn draining_group() -> TestNode {
     solo
 }
 
+/// Lets `b` confirm that it has seen every announced stop.
+fn echo_announcements(solo: &mut TestNode) {
+    let asks = BTreeMap::<BootId, u64>::new();
+    let echoes = BTreeMap::from([(boot("a"), u64::MAX)]);
+    solo.owned("b", &OwnedKey::Barrier, Some(to_packed(&(asks, echoes)).unwrap()));
+}
+
 #[test]
 fn group_moves_one_child_until_its_successor_is_ready() {
     let mut solo = draining_group();
@@ -137,10 +144,28 @@ fn group_moves_one_child_until_its_successor_is_ready() {
     assert_eq!(solo.stopped.len(), 1);
     solo.report("b", "x", ReportPhase::Running);
     assert_eq!(solo.stopped.len(), 1, "`b` has not seen the announcement yet");
-    let asks = BTreeMap::<BootId, u64>::new();
-    let echoes = BTreeMap::from([(boot("a"), u64::MAX)]);
-    solo.owned("b", &OwnedKey::Barrier, Some(to_packed(&(asks, echoes)).unwrap()));
+    echo_announcements(&mut solo);
     assert_eq!(solo.stopped.len(), 2);
+}
+
+#[test]
+fn group_stops_waiting_after_two_failures_that_are_not_in_one_restart_window() {
+    let restart = RestartPolicy::counting(3, Duration::from_secs(5));
+    let mut successor = TestNode::with(&Config { restart, ..Config::default() });
+    successor.start(spec("x").spread("web")).unwrap();
+    let mut solo = draining_group();
+    solo.exit("x", ExitReason::Normal);
+
+    let key = OwnedKey::Report(id("x"));
+    let stops = [1, 2].map(|_| {
+        successor.advance(Duration::from_secs(10));
+        successor.exit("x", ExitReason::Failed("no".to_owned()));
+
+        solo.owned("b", &key, successor.published[&key.to_key()].clone());
+        echo_announcements(&mut solo);
+        solo.stopped.len()
+    });
+    assert_eq!(stops, [1, 2]);
 }
 
 #[test]

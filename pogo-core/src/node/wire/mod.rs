@@ -245,6 +245,9 @@ pub(super) struct More {
     /// Whether all recent failures were on other members (R31). Encoded after `stop`, and only if true.
     #[serde(skip)]
     pub(super) are_failures_inherited: bool,
+    /// Whether the one recent failure followed another that is too old to count (R30). Encoded last, and only if true.
+    #[serde(skip)]
+    pub(super) has_expired_failure: bool,
 }
 
 /// A voluntary stop that the holder has not begun yet (R30).
@@ -271,7 +274,10 @@ impl Report {
         let Some(more) = &self.more else { return Ok(report) };
         let report = Vec::from(report);
         let head = (more, more.stop.is_open_ended(), more.offer);
-        let bytes = if more.are_failures_inherited {
+        let bytes = if more.has_expired_failure {
+            let flags = (more.are_failures_inherited, true);
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, flags), report)
+        } else if more.are_failures_inherited {
             postcard::to_extend(&(head, &more.unhealthy, more.stop, true), report)
         } else if more.stop != PendingStop::default() {
             postcard::to_extend(&(head, &more.unhealthy, more.stop), report)
@@ -297,9 +303,18 @@ impl Report {
             let legacy =
                 PendingStop { is_announced: false, delay: waits.then_some(StopDelay::Busy) };
             let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or((legacy, &[]));
-            let are_failures_inherited = postcard::from_bytes(rest).unwrap_or_default();
-            report.more =
-                Some(Box::new(More { stop, offer, unhealthy, are_failures_inherited, ..more }));
+            let (are_failures_inherited, rest) =
+                postcard::take_from_bytes(rest).unwrap_or_default();
+            let has_expired_failure = postcard::from_bytes(rest).unwrap_or_default();
+
+            report.more = Some(Box::new(More {
+                stop,
+                offer,
+                unhealthy,
+                are_failures_inherited,
+                has_expired_failure,
+                ..more
+            }));
         }
         Ok(report)
     }
@@ -324,6 +339,11 @@ impl Report {
     /// Returns the failure message. See [`More::failure`].
     pub(super) fn failure(&self) -> Option<&String> {
         self.more.as_ref()?.failure.as_ref()
+    }
+
+    /// Returns whether the child has failed at least twice, either recently or in succession.
+    pub(super) fn has_failed_repeatedly(&self) -> bool {
+        self.failures >= 2 || self.more.as_ref().is_some_and(|more| more.has_expired_failure)
     }
 
     /// Returns whether the child's code may be starting, rather than waiting after a claim error.
@@ -469,21 +489,29 @@ mod tests {
     }
 
     #[test]
-    fn origin_of_failures_is_appended_to_the_report_format_of_0_6_0() {
+    fn failure_flags_are_appended_to_the_report_format_of_0_6_0() {
         let stop = PendingStop { is_announced: true, delay: None };
-        let [former, extended] = [false, true].map(|are_failures_inherited| Report {
+        let with_flags = |are_failures_inherited, has_expired_failure| Report {
             version: Version::of(7, BootId::from_random(1), Some(b"x")),
             phase: ReportPhase::Running,
             restarts: 1,
             failures: 1,
             token: None,
             endpoint: None,
-            more: Some(Box::new(More { stop, are_failures_inherited, ..More::default() })),
-        });
+            more: Some(Box::new(More {
+                stop,
+                are_failures_inherited,
+                has_expired_failure,
+                ..More::default()
+            })),
+        };
 
-        assert!(extended.pack().unwrap().starts_with(&former.pack().unwrap()));
-        for report in [former, extended] {
-            assert_eq!(Report::unpack(&report.pack().unwrap()), Ok(report));
+        let former = with_flags(false, false).pack().unwrap();
+        for flags in [(false, false), (true, false), (false, true), (true, true)] {
+            let report = with_flags(flags.0, flags.1);
+            let packed = report.pack().unwrap();
+            assert!(packed.starts_with(&former));
+            assert_eq!(Report::unpack(&packed), Ok(report));
         }
     }
 

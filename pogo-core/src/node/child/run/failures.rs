@@ -28,6 +28,8 @@ struct Counted {
     last: String,
     /// When the current series of failures began.
     since: Option<Timestamp>,
+    /// Whether the series has more than one failure, however far apart they were.
+    has_repeated: bool,
     /// Whether the series has lasted too long. Each further failure then leads to quarantine.
     fails_long: bool,
     /// Whether the latest failure was specific to this member, which cannot start the child at all.
@@ -50,6 +52,7 @@ impl Failures {
                 restarts: 0,
                 last: String::new(),
                 since: None,
+                has_repeated: false,
                 fails_long: false,
                 is_refused: false,
             })
@@ -66,6 +69,7 @@ impl Failures {
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
         counted.since = (report.failures > 0).then_some(now);
+        counted.has_repeated = report.has_failed_repeatedly();
         counted.fails_long = report.failures == PERSISTENT_FAILURE && policy.patience.is_some();
         counted.is_refused = false;
         counted.last = report
@@ -86,16 +90,13 @@ impl Failures {
             counted.backoff.reset();
         }
 
-        // A start can hang for longer than the window. Its group stops waiting only at a count of two (R30).
-        let is_in_series = counted.since.is_some() && policy.intensity.is_none();
-        let previous = counted.recent.back().copied().filter(|_| is_in_series);
-
         counted.restarts = counted.restarts.saturating_add(1);
-        counted.recent.retain(|at| now.since(*at) < policy.window || Some(*at) == previous);
+        counted.recent.retain(|at| now.since(*at) < policy.window);
         counted.recent.push_back(now);
         counted.last = reason.to_string();
         counted.is_refused = matches!(reason, ExitReason::Unstartable(_));
 
+        counted.has_repeated = counted.since.is_some();
         let since = *counted.since.get_or_insert(now);
         counted.fails_long |= policy.patience.is_some_and(|patience| now.since(since) >= patience);
 
@@ -160,6 +161,13 @@ impl Failures {
         }
     }
 
+    /// Returns whether the series has an earlier failure that the published count omits.
+    ///
+    /// That happens if a start hangs for longer than the window. The child's group must still stop waiting for it (R30).
+    pub(super) fn has_expired_failure(&self) -> bool {
+        self.published_count() == 1 && self.0.as_ref().is_some_and(|counted| counted.has_repeated)
+    }
+
     pub(in crate::node) fn is_clear(&self) -> bool {
         self.0
             .as_ref()
@@ -179,24 +187,34 @@ impl Failures {
         let Some(counted) = &mut self.0 else { return };
         counted.backoff.reset();
         counted.since = None;
+        counted.has_repeated = false;
         counted.fails_long = false;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
-    fn second_failure_of_a_series_counts_however_long_its_start_took() {
-        let policy = RestartPolicy::default();
-        let mut failures = Failures::default();
-        let reason = ExitReason::Normal;
+    fn slow_failures_form_a_series_without_exceeding_an_intensity() {
+        let strictest = RestartPolicy::counting(1, Duration::from_secs(5));
+        for policy in [RestartPolicy::default(), strictest] {
+            let mut failures = Failures::default();
+            let fail_at = |failures: &mut Failures, windows: u32| {
+                let now = Timestamp::ZERO + policy.window * windows;
+                let is_quarantined = failures.record(&policy, now, &ExitReason::Normal);
+                assert!(!is_quarantined);
+                failures.has_expired_failure()
+            };
 
-        let counts = [2, 4, 6].map(|windows| {
-            failures.record(&policy, Timestamp::ZERO + policy.window * windows, &reason);
-            failures.published_count()
-        });
-        assert_eq!(counts, [1, 2, 2]);
+            assert!(!fail_at(&mut failures, 2));
+            assert!(fail_at(&mut failures, 4));
+
+            failures.end_series();
+            assert!(!fail_at(&mut failures, 6));
+        }
     }
 }

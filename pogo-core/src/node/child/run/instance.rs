@@ -288,7 +288,10 @@ impl Local {
         let stop = self.hold.pending_stop();
         let are_failures_inherited =
             self.failures.published_count() > 0 && self.is_instance() && !self.has_failed_here();
+        let has_expired_failure = self.failures.has_expired_failure();
+
         let has_more = finding.is_some()
+            || has_expired_failure
             || are_failures_inherited
             || failure.is_some()
             || stop != PendingStop::default()
@@ -309,6 +312,7 @@ impl Local {
                     offer,
                     unhealthy,
                     are_failures_inherited,
+                    has_expired_failure,
                 })
             }),
         }

@@ -12,9 +12,6 @@ use crate::{
     spec::Handover,
 };
 
-/// A child counts as broken after this many recent failures, and no longer delays its group.
-const BROKEN_AFTER: u32 = 2;
-
 /// A move that placement requires of a local instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum Move {
@@ -107,12 +104,13 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
     (!is_broken && child.owner().is_some() && !child.is_temporary()).then_some(Condition::Down)
 }
 
+/// Returns whether the child is unlikely to become ready soon, and so no longer delays its group.
 fn is_broken(report: &Report) -> bool {
     let is_blocked = report.phase == ReportPhase::Starting && !report.may_be_starting();
     // A failure that is specific to its member is not counted in the report (R11).
     let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
     is_blocked
         || is_failing
-        || report.failures >= BROKEN_AFTER
+        || report.has_failed_repeatedly()
         || matches!(report.phase, ReportPhase::Quarantined { .. } | ReportPhase::Stuck)
 }
