@@ -32,7 +32,7 @@ pub enum Event {
     MemberUp(MemberInfo),
     /// A member left or failed. Its owned records are removed with it.
     MemberDown(MemberId, DownReason),
-    /// Shared records were written. This must include the member's own writes whose outcome was ambiguous.
+    /// Shared records were written. This must include the member's own writes that were stored despite an ambiguous response.
     Shared(Vec<(Key, Record)>),
     /// Shared records were garbage-collected.
     SharedGone(Vec<Key>),

@@ -89,8 +89,8 @@ impl Node {
             return;
         }
 
-        // A successor whose owner has changed again is never launched here. If it counted, two members that
-        // exchange such children would wait for each other.
+        // A successor whose owner has changed again usually moves on without a launch. If it counted, two members
+        // that exchange such children would wait for each other.
         let child = self.children.get(id);
         let is_owner = child.is_some_and(|child| child.owner() == Some(self.boot));
         let is_starting = |local: &Local| {

@@ -105,7 +105,8 @@ fn rows_that_no_release_can_decode_halt_no_rollout_and_are_counted() {
     assert!(add(&mut sim, 0).is_err());
     assert!(counts(&mut sim).failing > 0);
 
-    let (member, id) = (sim.supervisor("m0").unwrap(), "cart/0".parse().unwrap());
+    let member = sim.supervisor("m0").unwrap();
+    let id = "cart/0".parse().unwrap();
     let row = sim.block_on(async move { internal::sharding::lookup(&member, &id).await });
     let listed = format!("{:?}", row.unwrap().unwrap());
     assert!(listed.contains("expected u32") && !listed.contains(SECRET), "{listed}");
