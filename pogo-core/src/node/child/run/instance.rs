@@ -11,7 +11,7 @@ use crate::{
             state::{InstanceState, STATE_IS_MISSING},
             stop::RunHold,
         },
-        wire::{More, Offer, PendingStop, Report, ReportPhase},
+        wire::{More, Offer, Report, ReportPhase},
     },
     record::Version,
     spec::{AppStatus, ChildSpec, Restart},
@@ -285,18 +285,18 @@ impl Local {
         } else {
             failure.clone()
         };
-        let stop = self.hold.pending_stop();
         let are_failures_inherited =
             self.failures.published_count() > 0 && self.is_instance() && !self.has_failed_here();
-        let has_expired_failure = self.failures.has_expired_failure();
 
-        let has_more = finding.is_some()
-            || has_expired_failure
-            || are_failures_inherited
-            || failure.is_some()
-            || stop != PendingStop::default()
-            || offer.is_some()
-            || unhealthy.is_some();
+        let more = More {
+            finding: finding.clone(),
+            failure,
+            stop: self.hold.pending_stop(),
+            offer,
+            unhealthy,
+            are_failures_inherited,
+            has_expired_failure: self.failures.has_expired_failure(),
+        };
         Report {
             version: self.version,
             phase,
@@ -304,17 +304,7 @@ impl Local {
             failures: self.failures.published_count(),
             token,
             endpoint: endpoint.clone(),
-            more: has_more.then(|| {
-                Box::new(More {
-                    finding: finding.clone(),
-                    failure,
-                    stop,
-                    offer,
-                    unhealthy,
-                    are_failures_inherited,
-                    has_expired_failure,
-                })
-            }),
+            more: (more != More::default()).then(|| Box::new(more)),
         }
     }
 
