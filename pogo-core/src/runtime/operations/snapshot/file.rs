@@ -3,6 +3,7 @@
 use std::{
     fmt,
     io::{self, Read, Seek, Write},
+    panic::{RefUnwindSafe, UnwindSafe},
 };
 
 use bytes::Bytes;
@@ -32,6 +33,10 @@ pub struct SnapshotFile<R> {
     /// Why `select` could not read the rows. The next use of the file fails with that.
     pub(super) failure: Option<io::Error>,
 }
+
+// `io::Error` lacks these traits. The stored error is only returned, so a panic cannot leave it inconsistent.
+impl<R: UnwindSafe> UnwindSafe for SnapshotFile<R> {}
+impl<R: RefUnwindSafe> RefUnwindSafe for SnapshotFile<R> {}
 
 /// Where the state of a saved child is.
 #[derive(Clone)]
@@ -195,5 +200,16 @@ impl<R> SnapshotFile<R> {
 impl<R> fmt::Debug for SnapshotFile<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SnapshotFile").field(&self.summary()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_keeps_the_auto_traits_of_0_6_0() {
+        fn check<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+        check::<SnapshotFile<io::Cursor<Vec<u8>>>>();
     }
 }
