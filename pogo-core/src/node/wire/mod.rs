@@ -245,10 +245,13 @@ pub(super) struct More {
     /// Whether all recent failures were on other members (R31). Encoded after `stop`, and only if true.
     #[serde(skip)]
     pub(super) are_failures_inherited: bool,
-    /// Whether the one recent failure followed another that is too old to count (R30). Encoded last, and only if true.
+    /// The number of successive failures if it exceeds the report's count, and otherwise 0 (R30). Encoded last, and only if not 0.
     #[serde(skip)]
-    pub(super) has_expired_failure: bool,
+    pub(super) successive_failures: u32,
 }
+
+/// After this many recent or successive failures, a child no longer holds up its group (R30).
+pub(super) const REPEATED_FAILURE: u32 = 2;
 
 /// A voluntary stop that the holder has not begun yet (R30).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,9 +277,9 @@ impl Report {
         let Some(more) = &self.more else { return Ok(report) };
         let report = Vec::from(report);
         let head = (more, more.stop.is_open_ended(), more.offer);
-        let bytes = if more.has_expired_failure {
-            let flags = (more.are_failures_inherited, true);
-            postcard::to_extend(&(head, &more.unhealthy, more.stop, flags), report)
+        let bytes = if more.successive_failures > 0 {
+            let failures = (more.are_failures_inherited, more.successive_failures);
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, failures), report)
         } else if more.are_failures_inherited {
             postcard::to_extend(&(head, &more.unhealthy, more.stop, true), report)
         } else if more.stop != PendingStop::default() {
@@ -305,14 +308,14 @@ impl Report {
             let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or((legacy, &[]));
             let (are_failures_inherited, rest) =
                 postcard::take_from_bytes(rest).unwrap_or_default();
-            let has_expired_failure = postcard::from_bytes(rest).unwrap_or_default();
+            let successive_failures = postcard::from_bytes(rest).unwrap_or_default();
 
             report.more = Some(Box::new(More {
                 stop,
                 offer,
                 unhealthy,
                 are_failures_inherited,
-                has_expired_failure,
+                successive_failures,
                 ..more
             }));
         }
@@ -341,9 +344,9 @@ impl Report {
         self.more.as_ref()?.failure.as_ref()
     }
 
-    /// Returns whether the child has failed at least twice, either recently or in succession.
-    pub(super) fn has_failed_repeatedly(&self) -> bool {
-        self.failures >= 2 || self.more.as_ref().is_some_and(|more| more.has_expired_failure)
+    /// Returns how often the child has failed, either recently or in succession.
+    pub(super) fn successive_failures(&self) -> u32 {
+        self.failures.max(self.more.as_ref().map_or(0, |more| more.successive_failures))
     }
 
     /// Returns whether the child's code may be starting, rather than waiting after a claim error.
@@ -489,9 +492,9 @@ mod tests {
     }
 
     #[test]
-    fn failure_flags_are_appended_to_the_report_format_of_0_6_0() {
+    fn failure_details_are_appended_to_the_report_format_of_0_6_0() {
         let stop = PendingStop { is_announced: true, delay: None };
-        let with_flags = |are_failures_inherited, has_expired_failure| Report {
+        let with_details = |are_failures_inherited, successive_failures| Report {
             version: Version::of(7, BootId::from_random(1), Some(b"x")),
             phase: ReportPhase::Running,
             restarts: 1,
@@ -501,14 +504,14 @@ mod tests {
             more: Some(Box::new(More {
                 stop,
                 are_failures_inherited,
-                has_expired_failure,
+                successive_failures,
                 ..More::default()
             })),
         };
 
-        let former = with_flags(false, false).pack().unwrap();
-        for flags in [(false, false), (true, false), (false, true), (true, true)] {
-            let report = with_flags(flags.0, flags.1);
+        let former = with_details(false, 0).pack().unwrap();
+        for (are_inherited, successive) in [(false, 0), (true, 0), (false, 2), (true, 2)] {
+            let report = with_details(are_inherited, successive);
             let packed = report.pack().unwrap();
             assert!(packed.starts_with(&former));
             assert_eq!(Report::unpack(&packed), Ok(report));

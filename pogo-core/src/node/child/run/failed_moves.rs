@@ -117,7 +117,7 @@ pub(super) fn reject_after_failure(view: &mut ChildView<'_>, reason: &ExitReason
     let has_alternative = has_alternative_owner(view);
     let Some(local) = view.child.local_mut().filter(|_| has_alternative) else { return false };
     let Some(evidence) = evidence(view.member.config, local, reason) else { return false };
-    local.failures.attribute_to_member();
+    local.failures.attribute_to_member(reason);
     let reason = if let ExitReason::Unstartable(reason) = reason {
         reason.clone()
     } else {
@@ -157,7 +157,7 @@ pub(in crate::node) fn reject_failing(view: &mut ChildView<'_>, reason: &ExitRea
 
     // Any other child keeps its counters. It would otherwise look healthy, visit every member and escape quarantine.
     if local.is_on_probation {
-        local.failures.attribute_to_member();
+        local.failures.attribute_to_member(reason);
     }
 
     let evidence = evidence_of_run(local);

@@ -5,7 +5,10 @@ use std::collections::VecDeque;
 use crate::{
     membership::Backoff,
     mutant::is_mutated,
-    node::{ExitReason, RestartPolicy, wire::Report},
+    node::{
+        ExitReason, RestartPolicy,
+        wire::{REPEATED_FAILURE, Report},
+    },
     time::Timestamp,
 };
 
@@ -28,8 +31,8 @@ struct Counted {
     last: String,
     /// When the current series of failures began.
     since: Option<Timestamp>,
-    /// Whether the series has more than one failure, however far apart they were.
-    has_repeated: bool,
+    /// The number of failures in the series, however far apart they were. A group needs no count above `REPEATED_FAILURE`.
+    successive: u32,
     /// Whether the series has lasted too long. Each further failure then leads to quarantine.
     fails_long: bool,
     /// Whether the latest failure was specific to this member, which cannot start the child at all.
@@ -52,7 +55,7 @@ impl Failures {
                 restarts: 0,
                 last: String::new(),
                 since: None,
-                has_repeated: false,
+                successive: 0,
                 fails_long: false,
                 is_refused: false,
             })
@@ -69,7 +72,7 @@ impl Failures {
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
         counted.since = (report.failures > 0).then_some(now);
-        counted.has_repeated = report.has_failed_repeatedly();
+        counted.successive = report.successive_failures().min(REPEATED_FAILURE);
         counted.fails_long = report.failures == PERSISTENT_FAILURE && policy.patience.is_some();
         counted.is_refused = false;
         counted.last = report
@@ -94,19 +97,35 @@ impl Failures {
         counted.recent.retain(|at| now.since(*at) < policy.window);
         counted.recent.push_back(now);
         counted.last = reason.to_string();
-        counted.is_refused = matches!(reason, ExitReason::Unstartable(_));
+        counted.is_refused = false;
 
-        counted.has_repeated = counted.since.is_some();
+        counted.successive = (counted.successive + 1).min(REPEATED_FAILURE);
         let since = *counted.since.get_or_insert(now);
         counted.fails_long |= policy.patience.is_some_and(|patience| now.since(since) >= patience);
+
+        if matches!(reason, ExitReason::Unstartable(_)) {
+            self.attribute_to_member(reason);
+        }
 
         self.is_excessive(policy)
     }
 
     /// Marks the failures as specific to this member, so that the next holder does not inherit them.
-    pub(super) fn attribute_to_member(&mut self) {
-        if let Some(counted) = &mut self.0 {
-            counted.is_refused = true;
+    ///
+    /// A start timeout stays in the series. A child that hangs everywhere would otherwise hold up its group again on each member (R30).
+    pub(super) fn attribute_to_member(&mut self, reason: &ExitReason) {
+        let Some(counted) = &mut self.0 else { return };
+        counted.is_refused = true;
+
+        if !matches!(reason, ExitReason::StartTimeout) {
+            counted.successive = 0;
+        }
+    }
+
+    /// Forgets the start timeouts that were attributed to other members, because the child is ready here.
+    pub(super) fn on_ready(&mut self) {
+        if self.is_clear() {
+            self.end_series();
         }
     }
 
@@ -161,11 +180,13 @@ impl Failures {
         }
     }
 
-    /// Returns whether the series has an earlier failure that the published count omits.
+    /// Returns the number of successive failures to publish, or 0 if the published count covers them.
     ///
-    /// That happens if a start hangs for longer than the window. The child's group must still stop waiting for it (R30).
-    pub(super) fn has_expired_failure(&self) -> bool {
-        self.published_count() == 1 && self.0.as_ref().is_some_and(|counted| counted.has_repeated)
+    /// That count omits failures that are older than the window or attributed to a member. The child's group must still stop
+    /// waiting for it (R30).
+    pub(super) fn published_series(&self) -> u32 {
+        let successive = self.0.as_ref().map_or(0, |counted| counted.successive);
+        if successive > self.published_count() { successive } else { 0 }
     }
 
     pub(in crate::node) fn is_clear(&self) -> bool {
@@ -187,7 +208,7 @@ impl Failures {
         let Some(counted) = &mut self.0 else { return };
         counted.backoff.reset();
         counted.since = None;
-        counted.has_repeated = false;
+        counted.successive = 0;
         counted.fails_long = false;
     }
 }
@@ -197,6 +218,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::{
+        id::BootId,
+        node::wire::{More, ReportPhase},
+        record::Version,
+    };
 
     #[test]
     fn slow_failures_form_a_series_without_exceeding_an_intensity() {
@@ -207,7 +233,7 @@ mod tests {
                 let now = Timestamp::ZERO + policy.window * windows;
                 let is_quarantined = failures.record(&policy, now, &ExitReason::Normal);
                 assert!(!is_quarantined);
-                failures.has_expired_failure()
+                failures.published_series() == REPEATED_FAILURE
             };
 
             assert!(!fail_at(&mut failures, 2));
@@ -215,6 +241,54 @@ mod tests {
 
             failures.end_series();
             assert!(!fail_at(&mut failures, 6));
+        }
+    }
+
+    /// Fails once on a member that rejects the child, and returns what the next member inherits.
+    fn fail_and_move(mut failures: Failures, reason: &ExitReason) -> Failures {
+        let policy = RestartPolicy::default();
+        failures.record(&policy, Timestamp::ZERO, reason);
+        failures.attribute_to_member(reason);
+
+        let more = More { successive_failures: failures.published_series(), ..More::default() };
+        let release = Report {
+            version: Version::of(7, BootId::from_random(1), Some(b"x")),
+            phase: ReportPhase::Stopping,
+            restarts: failures.restarts(),
+            failures: failures.published_count(),
+            token: None,
+            endpoint: None,
+            more: Some(Box::new(more)),
+        };
+
+        let mut inherited = Failures::default();
+        inherited.inherit(
+            &Report::unpack(&release.pack().unwrap()).unwrap(),
+            &policy,
+            Timestamp::ZERO,
+        );
+        inherited
+    }
+
+    #[test]
+    fn start_timeouts_on_rejecting_members_form_a_series_until_the_child_is_ready() {
+        let once = fail_and_move(Failures::default(), &ExitReason::StartTimeout);
+        assert_eq!(once.published_series(), 1);
+
+        let mut twice = fail_and_move(once, &ExitReason::StartTimeout);
+        assert_eq!((twice.published_series(), twice.published_count()), (REPEATED_FAILURE, 0));
+
+        twice.on_ready();
+        assert_eq!(twice.published_series(), 0);
+    }
+
+    #[test]
+    fn group_waits_for_a_child_that_returns_after_errors_on_rejecting_members() {
+        for reason in
+            [ExitReason::Failed("no".to_owned()), ExitReason::Unstartable("no".to_owned())]
+        {
+            let once = fail_and_move(Failures::default(), &reason);
+            assert_eq!(fail_and_move(once, &reason).published_series(), 0);
         }
     }
 }

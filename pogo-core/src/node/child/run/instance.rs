@@ -295,7 +295,7 @@ impl Local {
             offer,
             unhealthy,
             are_failures_inherited,
-            has_expired_failure: self.failures.has_expired_failure(),
+            successive_failures: self.failures.published_series(),
         };
         Report {
             version: self.version,

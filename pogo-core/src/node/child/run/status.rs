@@ -19,6 +19,7 @@ pub(in crate::node) fn on_ready(view: &mut ChildView<'_>, run: RunId, endpoint: 
     let Some(local) = view.child.local_with(run) else { return };
     if matches!(local.phase, Phase::Starting { .. }) {
         local.set_endpoint(endpoint);
+        local.failures.on_ready();
         view.child.has_run = true;
         set_phase(view, Phase::Running { run, since: view.member.now.mono }, "ready");
         state::consume(view);

@@ -7,7 +7,7 @@ use crate::{
         Feature,
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, Requests, Stage, Storage, decide},
-        wire::{Report, ReportPhase},
+        wire::{REPEATED_FAILURE, Report, ReportPhase},
     },
     spec::Handover,
 };
@@ -111,6 +111,6 @@ fn is_broken(report: &Report) -> bool {
     let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
     is_blocked
         || is_failing
-        || report.has_failed_repeatedly()
+        || report.successive_failures() >= REPEATED_FAILURE
         || matches!(report.phase, ReportPhase::Quarantined { .. } | ReportPhase::Stuck)
 }
