@@ -192,6 +192,24 @@ impl BackendUrl {
         seconds.map(Duration::from_secs).map(Some).ok_or_else(otherwise)
     }
 
+    /// Extracts the parameter `failover`, which is a duration from `least` to 60 s.
+    ///
+    /// # Errors
+    /// Returns [`BackendError::Setting`] for any other value.
+    #[doc(hidden)]
+    pub fn failover(&mut self, least: Duration) -> Result<Option<Duration>, BackendError> {
+        const LONGEST: Duration = Duration::from_secs(60);
+
+        let failover = self.seconds("failover")?;
+        if let Some(given) = failover.filter(|given| !(least..=LONGEST).contains(given)) {
+            let why =
+                format!("invalid `failover` {given:?}: must be between {least:?} and {LONGEST:?}");
+            return Err(BackendError::setting(&self.scheme, &why));
+        }
+
+        Ok(failover)
+    }
+
     /// Extracts a whole number from 1 to `max`.
     ///
     /// # Errors

@@ -75,6 +75,8 @@ pub struct Capabilities {
     pub quorum_records: bool,
     /// The quorum size with which the backend is configured, as with `quorum=N` in a gossip URL. Entities use it.
     pub quorum: Option<NonZeroU32>,
+    /// The time after a failure by which this member's children are to run elsewhere, as with `failover=F` in a URL.
+    pub failover: Option<Duration>,
     /// The quorum size that selects the one side of a partition that has the claims. Only `memory://` has such a side.
     pub(crate) primary_side: Option<NonZeroU32>,
     /// The quorum size of a read that needs every member that the reader has not declared failed. Only `memory://` has one,
@@ -102,6 +104,7 @@ impl Capabilities {
             expels: false,
             quorum_records: false,
             quorum: None,
+            failover: None,
             primary_side: None,
             every_member: None,
         }

@@ -18,4 +18,6 @@ pub enum ExpelOutcome {
     Absent,
     /// The session holds a claim. Nothing was changed.
     HoldsClaim,
+    /// The member has renewed its hold through the store. Nothing was changed.
+    Renewed,
 }

@@ -11,6 +11,8 @@ mod dump;
 mod error;
 mod event;
 mod expulsion;
+#[doc(hidden)]
+pub mod holds;
 mod missing_setting;
 mod quorum_health;
 mod requests;
@@ -309,6 +311,13 @@ pub trait Presence: Debug + Send + Sync + 'static {
     /// These records are omitted from [`Session::events`], and do not wait behind unread events.
     #[cfg(feature = "runtime")]
     fn challenge_records(&self) -> Option<ChallengeRecords> {
+        None
+    }
+
+    /// Returns the counters with which a store supports `failover`, if it has them.
+    ///
+    /// A backend outside this workspace keeps the default. A wrapper forwards the call.
+    fn holds(&self) -> Option<Arc<dyn holds::Holds>> {
         None
     }
 

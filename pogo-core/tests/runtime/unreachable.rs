@@ -17,6 +17,7 @@ use pogo_core::{
     membership::{
         Capabilities, ChallengeRecords, ExpelOutcome, Incoming, Join, MemberStatus, Membership,
         MembershipError, MissingSetting, OwnedUpdate, Presence, Session, Storage, Stream,
+        holds::Holds,
     },
     memory::MemoryBackend,
     record::Key,
@@ -129,6 +130,10 @@ impl Presence for Filtered<Arc<dyn Presence>> {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.0.challenge_records()
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        self.0.holds()
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {

@@ -17,7 +17,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         CALLS_ADDRESS, ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError,
-        OwnedUpdate, Presence, Stream,
+        OwnedUpdate, Presence, Stream, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -208,6 +208,10 @@ impl Presence for CallPresence {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.store.challenge_records()
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        self.store.holds()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -24,6 +24,7 @@ use pogo::{
         ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError, MissingSetting,
         OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, Storage, Stream,
         TokenEpoch,
+        holds::Holds,
         rows::{RowRequest, RowResponse, Rows},
     },
     record::{Key, Record, Stamp},
@@ -267,6 +268,10 @@ impl Presence for SessionProxy {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.presence()?.challenge_records()
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        self.presence()?.holds()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
