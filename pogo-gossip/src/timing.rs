@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use pogo_core::membership::Capabilities;
+
 /// Intervals and timeouts of the gossip protocol.
 ///
 /// # Examples
@@ -53,6 +55,43 @@ impl Timing {
         self.detection.saturating_sub(noticing).max(self.suspicion)
     }
 
+    /// Returns the timing for `failover=F`: that of `fastest`, stretched to a detection window of half of `failover`.
+    ///
+    /// The result is never slower than `self`, and keeps the settings that do not affect detection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shortened(&self, fastest: &Self, failover: Option<Duration>) -> Self {
+        let window = failover.map(|failover| failover / 2);
+        let Some(detection) = window.filter(|window| *window < self.detection) else {
+            return self.clone();
+        };
+
+        let factor = detection.div_duration_f64(fastest.detection);
+        Self {
+            probe_interval: fastest.probe_interval.mul_f64(factor),
+            probe_timeout: fastest.probe_timeout.mul_f64(factor),
+            suspicion: fastest.suspicion.mul_f64(factor),
+            gossip_interval: fastest.gossip_interval.mul_f64(factor).min(self.gossip_interval),
+            redial: fastest.redial.mul_f64(factor).min(self.redial),
+            detection,
+            ..self.clone()
+        }
+    }
+
+    /// Applies `failover` to the `capabilities` of a preset. `self` is the [shortened](Self::shortened) preset.
+    #[doc(hidden)]
+    pub const fn apply_failover(
+        &self,
+        failover: Option<Duration>,
+        capabilities: &mut Capabilities,
+    ) {
+        if failover.is_some() {
+            capabilities.failover = failover;
+            capabilities.detection_without_failover = Some(capabilities.detection);
+            capabilities.detection = self.detection;
+        }
+    }
+
     /// One machine, or a quiet local network: a silent peer is noticed within 1 s.
     pub const LOCAL: Self = Self {
         probe_interval: Duration::from_millis(250),
@@ -97,4 +136,25 @@ impl Timing {
         compare_interval: Duration::from_secs(2),
         refusal_is_death: false,
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failover_only_shortens_a_preset() {
+        let shortened = |preset: Timing, seconds| {
+            preset.shortened(&Timing::LOCAL, Some(Duration::from_secs(seconds)))
+        };
+
+        assert_eq!(shortened(Timing::LAN, 2), Timing::LOCAL);
+        assert_eq!(shortened(Timing::LAN, 10), Timing::LAN);
+        assert_eq!(shortened(Timing::LOCAL, 4), Timing::LOCAL);
+
+        let far = shortened(Timing::WAN, 6);
+        assert_eq!(far.detection, Duration::from_secs(3));
+        assert_eq!(far.probe_timeout, Duration::from_millis(240));
+        assert!(!far.refusal_is_death);
+    }
 }

@@ -1,6 +1,6 @@
 //! The settings of the gossip backend.
 
-use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf};
+use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf, time::Duration};
 
 use pogo_core::{backend::NoHostPort, membership::Role};
 
@@ -10,6 +10,9 @@ use crate::{
     key::{Key, KeyRing},
     timing::Timing,
 };
+
+/// Twice the shortest detection window.
+pub(crate) const SHORTEST_FAILOVER: Duration = Duration::from_secs(2);
 
 /// The backend's name: its URL scheme.
 pub(crate) const NAME: &str = "gossip";
@@ -34,7 +37,9 @@ pub struct GossipConfig {
     pub(crate) key: Option<KeyRing>,
     pub(crate) legacy_handshake: bool,
     pub(crate) plaintext: bool,
+    /// The timing of the preset, which `failover` may shorten.
     pub(crate) timing: Timing,
+    pub(crate) failover: Option<Duration>,
     pub(crate) advertise: Option<HostPort>,
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
@@ -90,6 +95,7 @@ impl GossipConfig {
             plaintext: false,
             timing,
             advertise: None,
+            failover: None,
             form: Form::Alone,
             data: None,
             quorum: None,
@@ -152,6 +158,21 @@ impl GossipConfig {
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
+    }
+
+    /// Makes this member's children run elsewhere about `time` after it fails, as `failover=F` in a URL does.
+    ///
+    /// The detection window becomes at most half of `time`. After a loss of quorum, a child has at most a fifth of `time` to
+    /// stop. A value below 2 s counts as 2 s.
+    #[must_use]
+    pub fn failover(mut self, time: Duration) -> Self {
+        self.failover = Some(time.max(SHORTEST_FAILOVER));
+        self
+    }
+
+    /// Returns the timing that the failure detector uses.
+    pub(crate) fn effective_timing(&self) -> Timing {
+        self.timing.shortened(&Timing::LOCAL, self.failover)
     }
 
     /// Sets the address that other members connect to, if it differs from the listen address.

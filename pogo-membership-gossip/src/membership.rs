@@ -98,6 +98,7 @@ impl Membership for GossipMembership {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
+        self.config.effective_timing().apply_failover(self.config.failover, &mut capabilities);
         capabilities.quorum = self.config.quorum;
         capabilities
     }

@@ -32,6 +32,7 @@ use crate::{
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
+/// | `failover=2s` | Runs this member's children elsewhere that long after it fails; see [`GossipConfig::failover`]. From 2 to 60 s. |
 /// | `advertise=HOST:PORT` | The address that other members connect to. Default: detected automatically. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
@@ -75,6 +76,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     let (name, naming) = url.member()?;
     let key = Parameter::take(&mut url, ["psk", "key"])?.map(|it| it.value);
     let timing = url.choice("preset", &PRESETS)?;
+    config.failover = url.failover(crate::config::SHORTEST_FAILOVER)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());
     if let Some(address) = url.take("advertise") {
         check_port("`advertise`", &address)?;
@@ -276,7 +278,7 @@ mod tests {
             ("gossip://127.0.0.1?data=", "`data` is empty: set it to a directory path"),
             (
                 "gossip://127.0.0.1?date=d",
-                "gossip has no parameter \"date\"; expected one of: seeds, name, psk, key, preset, cluster, \
+                "gossip has no parameter \"date\"; expected one of: seeds, name, psk, key, preset, failover, cluster, \
                  advertise, form, plaintext, data",
             ),
         ] {

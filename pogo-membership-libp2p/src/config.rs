@@ -15,6 +15,9 @@ use crate::{
     allow_list::AllowList,
 };
 
+/// Twice the shortest detection window.
+pub(crate) const SHORTEST_FAILOVER: Duration = Duration::from_secs(4);
+
 /// The backend's name: its URL scheme.
 pub(crate) const NAME: &str = "libp2p";
 
@@ -45,7 +48,9 @@ pub struct Libp2pConfig {
     pub(crate) relays: Vec<PeerAddress>,
     pub(crate) serves: bool,
     pub(crate) advertise: Vec<Multiaddr>,
+    /// The timing of the preset, which `failover` may shorten.
     pub(crate) timing: Timing,
+    pub(crate) failover: Option<Duration>,
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
@@ -114,6 +119,7 @@ impl Libp2pConfig {
             serves: false,
             advertise: Vec::new(),
             timing: if is_local { Self::LOCAL } else { Timing::LAN },
+            failover: None,
             form: Form::Alone,
             data: None,
             quorum: None,
@@ -219,6 +225,21 @@ impl Libp2pConfig {
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
+    }
+
+    /// Makes this member's children run elsewhere about `time` after it fails, as `failover=F` in a URL does.
+    ///
+    /// The detection window becomes at most half of `time`. After a loss of quorum, a child has at most a fifth of `time` to
+    /// stop. A value below 4 s counts as 4 s.
+    #[must_use]
+    pub fn failover(mut self, time: Duration) -> Self {
+        self.failover = Some(time.max(SHORTEST_FAILOVER));
+        self
+    }
+
+    /// Returns the timing that the failure detector uses.
+    pub(crate) fn effective_timing(&self) -> Timing {
+        self.timing.shortened(&Self::LOCAL, self.failover)
     }
 
     /// Sets whether this member may form a new cluster if no peer responds.

@@ -123,6 +123,7 @@ impl Membership for Libp2pMembership {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
+        self.config.effective_timing().apply_failover(self.config.failover, &mut capabilities);
         capabilities.quorum = self.config.quorum;
         capabilities
     }

@@ -34,6 +34,7 @@ use crate::{
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
+/// | `failover=4s` | Runs this member's children elsewhere that long after it fails; see [`Libp2pConfig::failover`]. From 4 to 60 s. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no peer responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
@@ -62,6 +63,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, Ba
     let (name, naming) = url.member()?;
     let files = [url.take("key"), url.take("allow"), url.take("psk"), url.take("data")];
     let timing = url.choice("preset", &PRESETS)?;
+    config.failover = url.failover(crate::config::SHORTEST_FAILOVER)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());
     if let Some(addresses) = url.take("advertise") {
         config = config.advertise(parts(&addresses)).map_err(|error| setting(&error))?;
@@ -231,7 +233,7 @@ mod tests {
             (
                 "libp2p://127.0.0.1?date=d",
                 "libp2p has no parameter \"date\"; expected one of: bootstrap, seeds, name, key, allow, psk, \
-                 data, preset, cluster, advertise, relay, form, open, mdns",
+                 data, preset, failover, cluster, advertise, relay, form, open, mdns",
             ),
         ] {
             let error = error(url);

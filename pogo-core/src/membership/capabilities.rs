@@ -77,6 +77,8 @@ pub struct Capabilities {
     pub quorum: Option<NonZeroU32>,
     /// The time after a failure by which this member's children are to run elsewhere, as with `failover=F` in a URL.
     pub failover: Option<Duration>,
+    /// The value that [`detection`](Self::detection) would have without [`failover`](Self::failover), if that has shortened it.
+    pub detection_without_failover: Option<Duration>,
     /// The quorum size that selects the one side of a partition that has the claims. Only `memory://` has such a side.
     pub(crate) primary_side: Option<NonZeroU32>,
     /// The quorum size of a read that needs every member that the reader has not declared failed. Only `memory://` has one,
@@ -105,9 +107,15 @@ impl Capabilities {
             quorum_records: false,
             quorum: None,
             failover: None,
+            detection_without_failover: None,
             primary_side: None,
             every_member: None,
         }
+    }
+
+    /// Returns the detection time of the members that have the same settings, except for `failover`.
+    pub(crate) fn preset_detection(&self) -> Duration {
+        self.detection_without_failover.unwrap_or(self.detection)
     }
 }
 

@@ -69,6 +69,7 @@ pub use self::{
 pub(crate) use self::{
     child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
     cluster::http_text,
+    input::Reading,
     takeover::grace,
     wire::{alarm_key, fuzz as record_fuzz},
 };
@@ -317,6 +318,7 @@ impl Node {
                 self.with_child(&child, |view| run::on_alarm_failed(view, run));
             }
             Input::AllowLists(lists) => self.on_allow_lists(lists),
+            Input::Hold(deadline) => self.notify_takeover(takeover::Event::HoldRead(deadline)),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
             Input::DelayDeparture(grace) => self.departure.delay = grace,

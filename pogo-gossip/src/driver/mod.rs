@@ -81,6 +81,12 @@ pub trait Network: Debug + Sized + 'static {
         None
     }
 
+    /// Returns the detection window of the preset, from which the timeouts of requests and joins follow. The default is the
+    /// engine's own window.
+    fn preset_window(_config: &Self::Config) -> Option<Duration> {
+        None
+    }
+
     /// Returns the transport for calls between members, or `None` if calls are unsupported.
     fn ways(_gauges: &Self::Gauges) -> Option<&dyn CallTransport<Self::Address>> {
         None

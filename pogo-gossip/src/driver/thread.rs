@@ -230,8 +230,10 @@ impl<N: Network> Driver<N> {
             u64::from_le_bytes(random().map_err(randomness)?),
         )?;
         let quorum = N::quorum(&settings.config);
+        let preset_window = N::preset_window(&settings.config);
         let Opened { network, engine, gauges } = N::open(settings, me).await?;
-        let mut engine = Engine::new(engine, seed, clock.now());
+        let preset_window = preset_window.unwrap_or(engine.timing.detection);
+        let mut engine = Engine::with_preset_window(engine, preset_window, seed, clock.now());
         if let Some(size) = quorum {
             engine.use_voter_list(size, disk);
         }

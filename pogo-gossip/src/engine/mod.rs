@@ -39,7 +39,7 @@ mod view;
 mod voters;
 mod writes;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use pogo_core::{
     membership::MembershipError,
@@ -75,6 +75,8 @@ const JOIN_LOG: &str = "pogo::gossip::join";
 #[derive(Debug)]
 pub struct Engine<A = SocketAddr> {
     config: Config<A>,
+    /// The detection window that this peer would have without `failover`.
+    preset_window: Duration,
     env: Env<A>,
     swim: Swim<A>,
     owned: OwnedStore,
@@ -100,6 +102,19 @@ pub struct Engine<A = SocketAddr> {
 impl<A: Address> Engine<A> {
     /// Creates an engine that has not joined a cluster. `seed` randomizes probes and delays.
     pub fn new(config: Config<A>, seed: u64, now: Now) -> Self {
+        let window = config.timing.detection;
+        Self::with_preset_window(config, window, seed, now)
+    }
+
+    /// Like [`new`](Self::new), if `failover` has shortened the detection window. Requests and joins may involve much data,
+    /// so their timeouts still follow from `preset_window`.
+    #[doc(hidden)]
+    pub fn with_preset_window(
+        config: Config<A>,
+        preset_window: Duration,
+        seed: u64,
+        now: Now,
+    ) -> Self {
         let Config { backend, me, form, ref timing, .. } = config;
         let mut env = Env::new(now, seed);
         env.arm_after(Timer::AntiEntropy, timing.compare_interval);
@@ -116,10 +131,10 @@ impl<A: Address> Engine<A> {
             view: View::new(me),
             dialler: Dialler::new(config.seeds, timing),
             refusals: Refusals::new(timing.refusal_is_death),
-            bootstrap: Bootstrap::new(backend, form, timing.detection, now.mono),
+            bootstrap: Bootstrap::new(backend, form, preset_window, now.mono),
             sessions: Sessions::default(),
-            writes: Writes::new(backend, timing.detection),
-            reads: Reads::new(backend, timing.detection),
+            writes: Writes::new(backend, preset_window),
+            reads: Reads::new(backend, preset_window),
             dumps: Dumps::default(),
             holds: Holds::new(timing.detection),
             quorum_probes: QuorumProbes::default(),
@@ -129,6 +144,7 @@ impl<A: Address> Engine<A> {
             merge_warning: MergeWarning::new(),
             suspicion_times: SuspicionTimes::default(),
             config,
+            preset_window,
         }
     }
 

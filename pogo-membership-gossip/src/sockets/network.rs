@@ -124,6 +124,10 @@ impl Network for Sockets {
         Some((config.data.as_deref()?, config.timing.detection))
     }
 
+    fn preset_window(config: &GossipConfig) -> Option<Duration> {
+        Some(config.timing.detection)
+    }
+
     fn ways(gauges: &Gauges) -> Option<&dyn driver::CallTransport<SocketAddr>> {
         Some(&*gauges.ways)
     }

@@ -81,7 +81,7 @@ pub(super) async fn open(
         addr,
         seeds: config.seeds.len(),
         form: config.form,
-        timing: config.timing,
+        timing: config.effective_timing(),
         mesh: FULL_MESH,
         trust: Trust::default(),
     };

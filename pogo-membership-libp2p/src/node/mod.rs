@@ -206,6 +206,10 @@ impl Network for Node {
         Some((config.data.as_deref()?, config.timing.detection))
     }
 
+    fn preset_window(config: &Libp2pConfig) -> Option<Duration> {
+        Some(config.timing.detection)
+    }
+
     fn ways(gauges: &Gauges) -> Option<&dyn driver::CallTransport<Identity>> {
         Some(&*gauges.ways)
     }

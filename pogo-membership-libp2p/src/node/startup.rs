@@ -79,7 +79,7 @@ pub(super) async fn open(
         addr: me,
         seeds: config.bootstrap.len() + usize::from(config.mdns),
         form: config.form,
-        timing: config.timing.clone(),
+        timing: config.effective_timing(),
         mesh: MESH,
         trust: Trust {
             signer: Some(Arc::new(RecordSigner { keypair: key.keypair.clone(), me })),

@@ -144,6 +144,8 @@ options! {
     thaw_lag: Duration = Duration::ZERO, "thaw-lag";
     /// The children that are the only ones of their kind. All other scripted children share one kind.
     own_kinds: BTreeSet<ChildId> = BTreeSet::new(), "own-kinds";
+    /// The values of `failover=F` that the processes get in turn. With 0, a process does not have the parameter.
+    failover: Vec<Duration> = Vec::new(), "failover";
 }
 
 /// The membership backend of a simulated cluster.
@@ -283,6 +285,14 @@ impl Options {
             .unwrap_or(Timing::WAN)
     }
 
+    /// Returns the value of `failover` for the start number `start` of a member. A restart usually changes it.
+    pub(crate) fn failover_of(&self, member: &MemberName, start: u64) -> Option<Duration> {
+        let turn = member.as_str().bytes().map(u64::from).sum::<u64>() + start;
+        let index = usize::try_from(turn.checked_rem(self.failover.len() as u64)?).ok()?;
+
+        self.failover.get(index).copied().filter(|failover| !failover.is_zero())
+    }
+
     /// Returns the longest time until a silent member is declared failed. On gossip, this is at
     /// least the preset's window.
     pub(crate) fn noticed_within(&self) -> Duration {
@@ -378,6 +388,16 @@ impl<T: FromStr + fmt::Display + Ord> Setting for BTreeSet<T> {
     fn text(&self) -> String {
         let names: Vec<String> = self.iter().map(T::to_string).collect();
         names.join(",")
+    }
+}
+
+impl Setting for Vec<Duration> {
+    fn read(text: &str) -> Result<Self, PlanError> {
+        text.split(',').filter(|value| !value.is_empty()).map(parse_millis).collect()
+    }
+    fn text(&self) -> String {
+        let values: Vec<String> = self.iter().copied().map(millis).collect();
+        values.join(",")
     }
 }
 

@@ -118,8 +118,16 @@ impl Draft {
         let (key, value) = option.split_once('=')?;
         // Reducing these does not simplify the plan and eventually makes the configuration invalid.
         if key.ends_with("-timeout")
-            || ["detection", "lease-ttl", "sync-interval", "mode", "patience", "retention"]
-                .contains(&key)
+            || [
+                "detection",
+                "failover",
+                "lease-ttl",
+                "sync-interval",
+                "mode",
+                "patience",
+                "retention",
+            ]
+            .contains(&key)
         {
             return None;
         }

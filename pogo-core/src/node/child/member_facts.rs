@@ -10,7 +10,7 @@ use crate::{
         cluster::{Leaving, Members, Pools, Session},
         disruption::Disruptions,
         send_queue::SendQueue,
-        takeover::{Liveness, Requirement, grace, requirement},
+        takeover::{Liveness, Requirement},
     },
     spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
     time::{Now, Timestamp},
@@ -39,31 +39,31 @@ impl MemberFacts<'_> {
     }
 
     pub(in crate::node) fn requirement_of(&self, spec: &ChildSpec) -> Option<Requirement> {
-        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.liveness.ttl)
+        self.liveness.backend.requirement(self.config.exclusivity_of(spec), spec.shutdown)
     }
 
     /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
     /// noticed late, for example after a pause, a strict run gets only the time that remains until
     /// its deadline.
     pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
-        match (self.requirement_of(spec), spec.shutdown) {
-            (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
-            (Some(requirement @ Requirement::Lease { .. }), _) => {
-                let now = self.now.mono;
-                let is_over = self.liveness.is_over(requirement, now, self.members);
-                let until = self.liveness.until(requirement, self.members);
-                let late = if is_over { now.since(until) } else { Duration::ZERO };
-                Shutdown::Grace(requirement.grace(spec.shutdown, late))
-            }
-            (Some(Requirement::Quorum { .. }), shutdown) => shutdown,
+        let Some(requirement) = self.requirement_of(spec) else { return spec.shutdown };
+        if spec.shutdown == Shutdown::Immediate {
+            return spec.shutdown;
         }
+
+        let now = self.now.mono;
+        let is_over = self.liveness.is_over(requirement, now, self.members);
+        let until = self.liveness.until(requirement, self.members);
+        let late = if is_over { now.since(until) } else { Duration::ZERO };
+
+        Shutdown::Grace(self.liveness.backend.last_grace(requirement, spec.shutdown, late))
     }
 
     /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
     /// results that were read last (R17).
     pub(super) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
         let until = self.requirement_of(spec).map(|it| self.liveness.until(it, self.members));
-        until.unwrap_or(Timestamp::MAX) + grace(spec.shutdown)
+        until.unwrap_or(Timestamp::MAX) + self.liveness.backend.grace_after_loss(spec.shutdown)
     }
 
     /// Returns how many members must have a checkpoint of `spec`, if the backend does not decide that itself.

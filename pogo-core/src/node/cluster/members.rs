@@ -16,7 +16,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Exclusion, Feature, MemberView, PendingReason,
-        wire::{FailuresRecord, MetadataRecord, QuorumView, ViewRecord},
+        wire::{FailuresRecord, MetadataRecord, QuorumView, TimingRecord, ViewRecord},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -96,6 +96,11 @@ impl Member {
         } else {
             self.role
         }
+    }
+
+    /// Returns the durations that the member has published, if its release does so and its record has arrived.
+    pub(in crate::node) fn timing(&self) -> Option<TimingRecord> {
+        self.record.as_ref()?.timing
     }
 
     fn is_cordoned(&self) -> bool {
@@ -505,7 +510,7 @@ impl Members {
         let inactive = inactive.map(|member| member.info.id.boot).collect();
         let non_voters = self.iter().filter(|it| it.role != Role::Voter);
         let non_voters = non_voters.map(|member| member.info.id.boot).collect();
-        let quorum = QuorumView { non_voters, awaits_nobody: false };
+        let quorum = QuorumView { non_voters, ..QuorumView::default() };
         ViewRecord { members, digest: xxh3_64(&read), cordons, inactive, quorum }
     }
 

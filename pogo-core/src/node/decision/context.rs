@@ -10,7 +10,7 @@ use crate::{
         child::{Child, Local, Needs, Phase},
         cluster::{Leaving, Members, Session},
         features::balance::Balancer,
-        takeover::{Facts, Requirement, Takeover, requirement},
+        takeover::{Facts, Requirement, Takeover},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -47,7 +47,10 @@ pub(in crate::node) struct PlanContext<'a> {
 
 impl PlanContext<'_> {
     pub(super) fn requirement(&self, spec: &ChildSpec) -> Option<Requirement> {
-        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.takeover.liveness().ttl)
+        self.takeover
+            .liveness()
+            .backend
+            .requirement(self.config.exclusivity_of(spec), spec.shutdown)
     }
 
     /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a

@@ -126,7 +126,7 @@ impl PlanContext<'_> {
         }
 
         let child = child.as_quorum_child(self.config)?;
-        self.takeover.wait_before_move(&child, self.now).map(StartBlocker::Takeover)
+        self.takeover.wait_before_move(&child, self.facts).map(StartBlocker::Takeover)
     }
 
     pub(super) fn is_recipient(&self, child: &Child) -> bool {
@@ -195,8 +195,8 @@ impl PlanContext<'_> {
             return StartBlocker::MassLoss;
         }
 
-        let obstacle =
-            disagreement(self.members).or_else(|| self.takeover.wait_before_move(&child, self.now));
+        let obstacle = disagreement(self.members)
+            .or_else(|| self.takeover.wait_before_move(&child, self.facts));
         obstacle.map_or(StartBlocker::NotOwner, StartBlocker::Takeover)
     }
 

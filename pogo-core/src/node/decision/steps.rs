@@ -151,7 +151,10 @@ impl Node {
         self.balancer.awaits_views |= *obstacle == Obstacle::ViewBarrier;
         if matches!(
             obstacle,
-            Obstacle::LeaseLapsed | Obstacle::NoQuorum { .. } | Obstacle::UnknownVoter { .. }
+            Obstacle::LeaseLapsed
+                | Obstacle::NoQuorum { .. }
+                | Obstacle::UnknownVoter { .. }
+                | Obstacle::ViewsUnconfirmed
         ) {
             self.notify_takeover(takeover::Event::StartAwaitsContact);
         }

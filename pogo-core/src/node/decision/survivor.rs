@@ -63,7 +63,7 @@ pub(super) fn keeps_rank_until(
 
     // The detection window bounds how long duplicates may last.
     let round_trip = context.report_delay(local.spec()) * 2;
-    let until = ran_until + round_trip.min(context.takeover.liveness().window);
+    let until = ran_until + round_trip.min(context.takeover.liveness().backend.window);
     (until > context.now).then_some(until)
 }
 

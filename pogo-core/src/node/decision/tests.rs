@@ -14,7 +14,7 @@ use crate::{
         register::Desired,
         takeover::{
             Event, Obstacle,
-            tests::{TICK, TWO, Voter, WINDOW, boot, member},
+            tests::{BackendTiming, TICK, TWO, USUAL, Voter, WINDOW, boot, member},
         },
         wire::{Report, ReportPhase, SpecRecord, to_json},
     },
@@ -248,7 +248,7 @@ fn denied_claim_blocks_the_start() {
 #[test]
 fn strict_child_needs_a_lease() {
     let mut it = Fixture::new(Exclusivity::Strict);
-    it.voter.notify(Event::SessionBegan { ttl: Some(WINDOW), window: WINDOW });
+    it.voter.notify(Event::SessionBegan(BackendTiming { ttl: Some(WINDOW), ..USUAL }));
     assert_eq!(it.blocker(), Some(StartBlocker::Takeover(Obstacle::LeaseLapsed)));
 }
 

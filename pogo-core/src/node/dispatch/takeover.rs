@@ -1,15 +1,17 @@
 //! Passes events to the takeover, and applies its effects.
 
-use crate::node::{
-    Contact, Node, Output,
-    child::Local,
-    takeover::{Effect, Event, Facts, Requirement},
-    timers::Timer,
-};
+use std::num::NonZeroU32;
+
 #[cfg(feature = "runtime")]
+use crate::{node::Reading, spec::ChildSpec, time::Timestamp};
 use crate::{
-    spec::{ChildSpec, Exclusivity},
-    time::Timestamp,
+    node::{
+        Contact, Node, Output,
+        child::{Local, Phase, run},
+        takeover::{Effect, Event, Facts, Requirement},
+        timers::Timer,
+    },
+    spec::Exclusivity,
 };
 
 /// Builds the facts for the takeover. As a macro, it borrows only the fields that it names.
@@ -37,6 +39,7 @@ impl Node {
                 Effect::ReadContactBy(at) => self.timers.arm_by(Timer::Validity, at),
                 Effect::CancelReading => self.timers.disarm(&Timer::Validity),
                 Effect::Expired(requirements) => self.revisit_runs(&requirements),
+                Effect::QuorumBroke(size) => self.shorten_stops(size),
                 Effect::QuorumGained => {
                     for id in self.children.local_ids() {
                         self.children.revisit(&id);
@@ -63,6 +66,19 @@ impl Node {
         }
     }
 
+    fn shorten_stops(&mut self, size: NonZeroU32) {
+        let is_affected = |local: &Local| {
+            matches!(local.phase(), Phase::Stopping { .. })
+                && self.config.exclusivity_of(local.spec()) == Exclusivity::Quorum { size }
+        };
+        let runs =
+            self.children.local().filter(|(_, child)| child.local().is_some_and(is_affected));
+
+        for id in runs.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.with_child(&id, run::shorten_stop);
+        }
+    }
+
     pub(in crate::node) fn on_validity_due(&mut self) {
         if self.session.is_open() {
             self.emit(Output::ReadContact);
@@ -79,19 +95,25 @@ impl Node {
         self.notify_takeover(Event::ContactRead(Some(contact)));
     }
 
-    /// Returns when a run of `spec` must begin to stop unless `contact` is renewed, and its grace period from then on.
-    /// Returns `None` if the run has no deadline. Without `contact`, uses the values that were read last.
+    /// Returns when a run of `spec` must begin to stop unless `reading` is renewed, and its grace period from then on.
+    /// Returns `None` if the run has no deadline. Without `reading`, uses the values that were read last.
     #[cfg(feature = "runtime")]
     pub(crate) fn stop_deadline(
         &self,
         spec: &ChildSpec,
-        contact: Option<Contact>,
+        reading: Option<Reading>,
     ) -> Option<(Timestamp, std::time::Duration)> {
         let requirement = self.member_facts().requirement_of(spec)?;
-        let known = self.takeover.liveness();
-        let current = contact.map(|contact| known.with(contact));
-        let until = current.as_ref().unwrap_or(known).until(requirement, &self.members);
-        let grace = requirement.grace(spec.shutdown, std::time::Duration::ZERO);
+
+        let mut liveness = self.takeover.liveness().clone();
+        if let Some(Reading { contact, hold }) = reading {
+            liveness = liveness.with(contact);
+            liveness.hold = hold.or(liveness.hold);
+        }
+
+        let until = liveness.until(requirement, &self.members);
+        let grace =
+            liveness.backend.last_grace(requirement, spec.shutdown, std::time::Duration::ZERO);
         (until != Timestamp::MAX).then_some((until, grace))
     }
 }
@@ -99,10 +121,13 @@ impl Node {
 #[cfg(feature = "runtime")]
 impl crate::node::Inspect<'_> {
     /// Returns each quorum size in use, with the time until which this member is known to have that quorum.
-    pub(crate) fn quorum_deadlines(
-        self,
-    ) -> impl Iterator<Item = (std::num::NonZeroU32, Timestamp)> {
+    pub(crate) fn quorum_deadlines(self) -> impl Iterator<Item = (NonZeroU32, Timestamp)> {
         self.node().takeover.quorum_deadlines()
+    }
+
+    /// Returns the longest grace period of a quorum child after a loss of quorum, if there is a limit.
+    pub(crate) fn grace_limit(self) -> Option<std::time::Duration> {
+        self.node().takeover.liveness().backend.grace_limit()
     }
 
     /// Returns the mode of children whose spec names none.

@@ -237,6 +237,9 @@ pub enum Input {
     /// The driver has work outside any child, with this grace period, or no longer has any. A departure waits for it.
     #[doc(hidden)]
     DelayDeparture(Option<Duration>),
+    /// The time by which strict runs must have ended, unless the member's hold is renewed. If a member has `failover` on a
+    /// store, its driver sends this just before each [`Input::Contact`], and reads it after the lease.
+    Hold(Timestamp),
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.
@@ -274,6 +277,15 @@ pub struct Contact {
     pub lease: Option<Timestamp>,
     /// The value of [`crate::membership::Presence::contacts`].
     pub answered: Vec<(BootId, Timestamp)>,
+}
+
+/// Everything that a driver reads from its session for [`Output::ReadContact`](crate::node::Output::ReadContact).
+#[cfg(feature = "runtime")]
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) contact: Contact,
+    /// The value for [`Input::Hold`], if the member has `failover` on a store.
+    pub(crate) hold: Option<Timestamp>,
 }
 
 /// How a run ended.

@@ -17,10 +17,7 @@ impl Node {
     pub(in crate::node) fn on_joined(&mut self, me: MemberId, capabilities: Capabilities) {
         singletons::resolve_default(self, &capabilities);
         self.session.me = Some(me);
-        self.notify_takeover(takeover::Event::SessionBegan {
-            ttl: capabilities.lease_ttl,
-            window: capabilities.detection,
-        });
+        self.notify_takeover(takeover::Event::SessionBegan((&capabilities).into()));
 
         self.session.capabilities = Some(capabilities);
         self.session.state = SessionState::Reading;

@@ -199,7 +199,7 @@ impl Node {
             OwnedKey::Signals => to_json(&self.published_signals()?).ok(),
             OwnedKey::View => {
                 let mut view = self.members.view(self.session.cordons);
-                view.quorum.awaits_nobody = self.takeover.awaits_nobody();
+                self.takeover.complete_view(&mut view);
                 view.pack().ok()
             }
             OwnedKey::Want(id) => {

@@ -6,7 +6,11 @@
 use std::time::Duration;
 
 use super::{Facts, Obstacle, QuorumChild, Takeover};
-use crate::{mutant::is_mutated, node::cluster::Members, time::Timestamp};
+use crate::{
+    mutant::is_mutated,
+    node::cluster::{Member, Members},
+    time::Timestamp,
+};
 
 /// Returns an obstacle if the voters have not agreed on a view since a voter last became eligible for children.
 ///
@@ -48,11 +52,16 @@ impl Takeover {
         if read_at < self.gained_at && !is_mutated("release outlives the quorum") {
             return false;
         }
-        // The second half of the timeout is reserved for this member's report to reach them.
-        if read_at + timeout / 2 <= facts.now && !is_mutated("late release is accepted") {
+        // The voter with the shortest timeout stops waiting first. The second half of that time is reserved for this
+        // member's report to reach it.
+        let published = facts.members.voters().filter_map(Member::timing);
+        let published = published.filter(|_| !is_mutated("recipient uses its own timeout"));
+        let shortest =
+            published.map(|timing| timing.release_timeout.get()).fold(timeout, Duration::min);
+        if read_at + shortest / 2 <= facts.now && !is_mutated("late release is accepted") {
             return false;
         }
         // A voter that does not see this member does not wait for it.
-        disagreement(facts.members).is_none() && self.wait_before_move(child, facts.now).is_none()
+        disagreement(facts.members).is_none() && self.wait_before_move(child, facts).is_none()
     }
 }

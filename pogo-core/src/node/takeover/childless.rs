@@ -30,7 +30,8 @@ impl Takeover {
             && member.info.status == MemberStatus::Joining
             && self.lost.boots().all(|it| *it != boot);
         // On a store, a quorum does not show that the peers still see this member.
-        let needs_agreement = self.liveness.ttl.is_none() && !facts.members.are_many_voters();
+        let needs_agreement =
+            self.liveness.backend.ttl.is_none() && !facts.members.are_many_voters();
         if is_first_join
             && needs_agreement
             && self.childless.knows_all_holders

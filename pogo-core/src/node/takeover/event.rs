@@ -2,11 +2,14 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::{liveness::Requirement, prior_grace::GraceChange};
+use super::{
+    liveness::{BackendTiming, Requirement},
+    prior_grace::GraceChange,
+};
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{DownReason, Role},
-    node::{Contact, cluster::Members},
+    node::{Contact, cluster::Members, wire::TimingRecord},
     record::Version,
     time::Timestamp,
 };
@@ -37,17 +40,16 @@ pub(in crate::node) struct QuorumChild {
 /// A change that the takeover must know about.
 #[derive(Debug)]
 pub(in crate::node) enum Event<'a> {
-    /// This member has joined a backend with this lease period and failure detection window.
-    SessionBegan {
-        ttl: Option<Duration>,
-        window: Duration,
-    },
+    /// This member has joined a backend.
+    SessionBegan(BackendTiming),
     /// This member has read the whole cluster state. `is_first` is true if its view has never settled.
     SnapshotRead {
         is_first: bool,
     },
     /// This member has read the lease and the probe results. The value is `None` if no session is open.
     ContactRead(Option<Contact>),
+    /// This member has read the deadline of its hold (R50). A reading of the lease follows.
+    HoldRead(Timestamp),
     /// A start waits for a lease or a quorum.
     StartAwaitsContact,
     RunStarted(Requirement),
@@ -90,12 +92,14 @@ pub(in crate::node) enum Event<'a> {
     MemberGone {
         id: &'a MemberId,
         role: Role,
+        timing: Option<TimingRecord>,
         reason: DownReason,
     },
     /// A member has failed, and this member missed its removal.
     LossLearned {
         id: &'a MemberId,
         role: Role,
+        timing: Option<TimingRecord>,
     },
     /// This member could not reach a peer when it joined. That unidentified peer may still be running.
     UnidentifiedLoss,
@@ -120,6 +124,8 @@ pub(in crate::node) enum Effect {
     CancelReading,
     /// Reconcile the runs with these requirements, whose deadline has passed.
     Expired(Vec<Requirement>),
+    /// Limit the grace period of the runs that need this quorum and are already stopping.
+    QuorumBroke(NonZeroU32),
     /// Reconcile the local instances, because other members may have taken their children.
     QuorumGained,
     /// Reconcile the blocked children, because an obstacle may be gone.

@@ -2,12 +2,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::obstacle::Obstacle;
+use super::{
+    absence::{Absence, Progress, Witness},
+    obstacle::Obstacle,
+};
 use crate::{
     id::{BootId, MemberId, MemberName},
     membership::Role,
     mutant::is_mutated,
-    node::wire::ViewRecord,
+    node::wire::{TimingRecord, ViewRecord},
     time::Timestamp,
 };
 
@@ -36,35 +39,45 @@ struct Loss {
     has_stopped: bool,
     /// Whether the voter cannot have received a child.
     is_childless: bool,
-    /// Entry `n` is the time since which at least `n + 1` views, including this member's, have lacked the voter.
-    absent_since: Vec<Timestamp>,
+    /// The durations that the voter has published.
+    timing: Option<TimingRecord>,
+    absence: Absence,
 }
 
 impl LostMembers {
-    /// Returns the time since which `needed` views have lacked every lost voter that may still run the child. The
-    /// `harmless` voters cannot run the child.
+    /// Returns the progress of the wait for every lost voter that may still run a child. The `harmless` voters cannot run it.
     ///
-    /// Returns `Ok(None)` if no lost voter can run the child. Returns an obstacle if too few views lack a lost voter.
-    pub(super) fn absent_since(
+    /// `progress_of` evaluates one wait. If it finds too few witnesses, this method returns an obstacle.
+    pub(super) fn progress(
         &self,
-        needed: usize,
         harmless: &[BootId],
-    ) -> Result<Option<Timestamp>, Obstacle> {
-        let needed = if is_mutated("loss needs no confirmation") { 1 } else { needed };
-        let mut latest = None;
+        progress_of: impl Fn(&Absence, Option<TimingRecord>) -> Option<Progress>,
+    ) -> Result<Progress, Obstacle> {
+        let mut slowest = Progress::Over;
         for (boot, loss) in &self.voters {
             if loss.has_stopped || harmless.contains(boot) {
                 continue;
             }
-            let Some(since) = loss.absent_since.get(needed - 1) else {
+
+            let Some(progress) = progress_of(&loss.absence, loss.timing) else {
                 // The voters that still see the lost one may be giving it a quorum.
                 return Err(Obstacle::LossUnconfirmed { member: loss.name.clone() });
             };
             if !loss.is_childless {
-                latest = latest.max(Some(*since));
+                slowest = slowest.max(progress);
             }
         }
-        Ok(latest)
+        Ok(slowest)
+    }
+
+    /// Iterates over the published windows of the lost voters that may still run children.
+    pub(super) fn windows(&self) -> impl Iterator<Item = Duration> {
+        let running = self.voters.values().filter(|loss| !loss.has_stopped);
+        running.filter_map(|loss| Some(loss.timing?.window.get()))
+    }
+
+    pub(super) fn contains_voter(&self, boot: BootId) -> bool {
+        self.voters.contains_key(&boot)
     }
 
     /// Iterates over the names of the lost voters. A name may repeat or be in use again.
@@ -100,19 +113,28 @@ impl LostMembers {
         self.has_unidentified = true;
     }
 
-    pub(super) fn add(&mut self, id: &MemberId, role: Role, now: Timestamp) {
+    pub(super) fn add(
+        &mut self,
+        id: &MemberId,
+        role: Role,
+        timing: Option<TimingRecord>,
+        now: Timestamp,
+    ) {
         self.remove_non_voter(&id.name, now);
         let name = id.name.clone();
         if role == Role::NonVoter {
             self.non_voters.insert(name, now);
         } else if role == Role::Voter {
+            // A voter that rejoins may fail again before its record arrives.
+            let timing = timing.or_else(|| self.voters.get(&id.boot)?.timing);
             let loss = Loss {
                 name,
                 at: now,
                 has_name_left: false,
                 has_stopped: false,
                 is_childless: false,
-                absent_since: Vec::new(),
+                timing,
+                absence: Absence::default(),
             };
             self.voters.insert(id.boot, loss);
         }
@@ -126,11 +148,9 @@ impl LostMembers {
         self.voters.values_mut().for_each(|loss| loss.is_childless = false);
     }
 
-    /// Removes this member's view from the counts, because it was not the view of a voter.
-    pub(super) fn discount_own_view(&mut self) {
-        for loss in self.voters.values_mut().filter(|it| !it.absent_since.is_empty()) {
-            loss.absent_since.remove(0);
-        }
+    /// Discards the time since which this member has been a witness, because its view was not the view of a voter.
+    pub(super) fn discount_own_view(&mut self, me: BootId) {
+        self.voters.values_mut().for_each(|loss| loss.absence.remove(me));
     }
 
     pub(super) fn add_left(&mut self, boot: BootId) {
@@ -159,28 +179,38 @@ impl LostMembers {
         self.non_voters.retain(|other, at| other != name && now.since(*at) < RETENTION);
     }
 
-    /// Applies the views of the other voters. Returns whether the number of views that lack a lost voter has changed.
-    pub(super) fn count_views(&mut self, views: &[&ViewRecord], now: Timestamp) -> bool {
+    /// Applies the views of the other voters, and this member's own, in which `is_live` looks. Returns whether the witnesses
+    /// of a loss have changed.
+    pub(super) fn count_views(
+        &mut self,
+        me: Witness,
+        views: &[(Witness, &ViewRecord)],
+        is_live: impl Fn(BootId) -> bool,
+        now: Timestamp,
+    ) -> bool {
         self.voters.retain(|_, loss| now.since(loss.at) < RETENTION);
-        self.left.retain(|boot| views.iter().any(|view| view.names(*boot)));
+        self.left.retain(|boot| views.iter().any(|(_, view)| view.names(*boot)));
+
         let mut has_changed = false;
         for (boot, loss) in &mut self.voters {
-            let listing = views.iter().filter(|view| view.names(*boot)).count();
-            let lacking = 1 + views.len() - listing;
-            has_changed |= lacking != loss.absent_since.len();
-            // If fewer views lack the voter than before, `resize` drops the last entries. A wait that needs a dropped entry
-            // restarts.
-            loss.absent_since.resize(lacking, now);
-            if listing > 0 && !is_mutated("relisted voter counts as stopped") {
+            let lacking = views.iter().filter(|(_, view)| !view.names(*boot));
+            let mut witnesses: Vec<_> = lacking.map(|(peer, _)| *peer).collect();
+            if witnesses.len() < views.len() && !is_mutated("relisted voter counts as stopped") {
                 loss.has_stopped = false;
             }
+
+            // This member answers the probes of a voter that is returning.
+            if !is_live(*boot) {
+                witnesses.push(me);
+            }
+            has_changed |= loss.absence.update(&witnesses, now);
         }
         has_changed
     }
 
     pub(super) fn restart_waits(&mut self) {
         for loss in self.voters.values_mut() {
-            loss.absent_since.clear();
+            loss.absence = Absence::default();
             loss.has_stopped = false;
         }
     }

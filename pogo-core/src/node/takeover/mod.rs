@@ -12,16 +12,17 @@
 //! children behind a network partition. A voter is *unknown* if this member has no record of it as live, lost or left. A
 //! voter is *forgotten* if an operator has excluded it from all quorums.
 //!
-//! Let H hold a child, and let O want to start it. `size` is the child's quorum size, `grace` is the time that the child may
-//! take to stop, and `window` is the failure detection window.
+//! Let H hold a child, and let O want to start it. `size` is the child's quorum size, `grace` is the time that H lets the
+//! child take to stop, and `window` is H's failure detection window. Each member publishes its own values.
 //!
 //! 1. **A holder fences itself** ([`liveness`], [`validity`]). H has a quorum while `size - 1` other voters have answered a
 //!    probe that H sent within the last `window`. Without a quorum, H starts nothing and stops its children within `grace`.
 //! 2. **A takeover leaves too few voters for a second quorum** ([`voters`]). If a voter has dropped H from its view, H can
 //!    no longer renew its quorum through that voter. O waits until enough voters have dropped H. The remaining voters,
 //!    including H, must be fewer than `size`.
-//! 3. **A successor waits for lost voters** ([`lost_members`], [`waits`]). Once O has read that many views without H, H
-//!    cannot renew its quorum. By rule 1, its instance ends within `window + grace`. O waits that long: the *takeover wait*.
+//! 3. **A successor waits for lost voters** ([`lost_members`], [`absence`], [`waits`]). Once O has read that many views
+//!    without H, H cannot renew its quorum. By rule 1, its instance ends within `window + grace`. O waits that long: the
+//!    *takeover wait*. The same voters must lack H throughout, and must answer a probe that O sends after `window`.
 //! 4. **A successor also waits for unknown voters** ([`unknown_voters`]). H may have joined while O was absent or had no
 //!    quorum. O therefore repeats the takeover wait whenever it gains a quorum.
 //! 5. **Connected voters agree on one owner** ([`agreement`]). If O does see H, it waits until their views are equal. O has
@@ -36,6 +37,8 @@
 //!
 //! Rule 2 relies on the backend: [`Presence::contacts`](crate::membership::Presence::contacts) must not count a response
 //! from a member that considers this one down. Otherwise H could renew its quorum through a voter that has dropped it.
+//!
+//! A view that lists H again can be late, but its publisher's next answer follows it on the same connection.
 //!
 //! On a store, a renewal of H's lease replaces the probes. The store removes H from the views only after H's last
 //! renewal, so the same wait suffices.
@@ -64,6 +67,7 @@
 //! A *reading* fetches the current lease and probe results from the backend. One reading updates both the lease and quorum
 //! deadlines, so `Takeover` also tracks the lease of strict children (R16).
 
+mod absence;
 mod agreement;
 mod childless;
 mod event;
@@ -80,14 +84,18 @@ mod voters;
 mod waits;
 mod waivers;
 
-use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    time::Duration,
+};
 
 pub(crate) use self::liveness::grace;
 pub use self::liveness::{is_long_enough_a_lease, lease_margin};
 pub(super) use self::{
     agreement::{disagreement, view_barrier},
     event::{Effect, Event, Facts, QuorumChild},
-    liveness::{Liveness, Requirement, requirement},
+    liveness::{Liveness, Requirement},
     obstacle::Obstacle,
     prior_grace::GraceChange,
     voters::{Voters, forgotten_names},
@@ -96,7 +104,10 @@ use self::{
     childless::Childless, exemptions::Exemptions, lost_members::LostMembers,
     prior_grace::PriorGraces, unknown_voters::UnknownVoters,
 };
-use crate::time::Timestamp;
+use crate::{
+    node::wire::{LossesView, Millis, ViewRecord},
+    time::Timestamp,
+};
 
 /// The state of this member's quorums, and of the lost or unknown voters that may still run children.
 #[derive(Debug, Clone, Default, Hash)]
@@ -106,6 +117,8 @@ pub(super) struct Takeover {
     runs: BTreeMap<Requirement, usize>,
     /// Each quorum size in use, with the time until which this member is known to have that quorum.
     quorums: BTreeMap<NonZeroU32, Timestamp>,
+    /// The quorum sizes that the last reading has shown to be expired.
+    broken: BTreeSet<NonZeroU32>,
     /// The number of times that this member has gained a quorum.
     gains: u64,
     /// The value of `gains` when this member last gained its vote.
@@ -123,6 +136,9 @@ pub(super) struct Takeover {
     prior_graces: PriorGraces,
     /// The longest grace period of any quorum child that this member has seen.
     longest_grace: Duration,
+    /// How often this member has readmitted a lost voter.
+    readmissions: u32,
+    /// Whether every takeover wait has ended.
     awaits_nobody: bool,
     /// Whether this process is in its first takeover wait.
     is_newcomer: bool,
@@ -142,9 +158,10 @@ impl Takeover {
     /// Applies an event, and returns the effects that the caller must execute in order.
     pub(super) fn handle(&mut self, event: Event<'_>, facts: Facts<'_>) -> Vec<Effect> {
         match event {
-            Event::SessionBegan { ttl, window } => self.on_session_began(ttl, window, facts.now),
+            Event::SessionBegan(backend) => self.on_session_began(backend, facts.now),
             Event::SnapshotRead { is_first } => self.on_snapshot_read(is_first, facts),
             Event::ContactRead(contact) => self.on_contact_read(contact, facts),
+            Event::HoldRead(deadline) => self.liveness.hold = Some(deadline),
             Event::StartAwaitsContact => self.request_reading(facts.now),
             Event::RunStarted(requirement) => self.on_run_started(requirement, facts),
             Event::RunEnded(requirement) => self.on_run_ended(requirement),
@@ -162,8 +179,10 @@ impl Takeover {
             Event::RoleChanged(boot) => self.on_role_changed(boot, facts),
             Event::ViewRead(boot) => self.on_view_read(boot, facts),
             Event::VoterFailing { boot, only_here } => self.exempt(boot, only_here, facts),
-            Event::MemberGone { id, role, reason } => self.on_member_gone(id, role, reason, facts),
-            Event::LossLearned { id, role } => self.on_loss(id, role, facts),
+            Event::MemberGone { id, role, timing, reason } => {
+                self.on_member_gone(id, role, timing, reason, facts);
+            }
+            Event::LossLearned { id, role, timing } => self.on_loss(id, role, timing, facts),
             Event::UnidentifiedLoss => self.lost.add_unidentified(),
             Event::ForgottenChanged { has_settled } => self.restart_waits(has_settled, facts),
             Event::FailuresRead { has_one_member_list } => {
@@ -189,8 +208,18 @@ impl Takeover {
         &self.prior_graces
     }
 
-    /// Returns whether every takeover wait has ended. This member publishes that in its view.
-    pub(super) const fn awaits_nobody(&self) -> bool {
-        self.awaits_nobody
+    /// Adds the state of the waits to a view that this member is about to publish.
+    pub(super) fn complete_view(&self, view: &mut ViewRecord) {
+        // A voter that joins during a wait cannot read the record of the lost voter.
+        let longest = self.liveness.longest_window;
+        let must_pass_on = !self.awaits_nobody && longest > self.liveness.backend.window;
+        let awaited_window = if must_pass_on && self.uses_quorum() {
+            Millis::at_least(longest)
+        } else {
+            Millis::default()
+        };
+
+        view.quorum.awaits_nobody = self.awaits_nobody;
+        view.quorum.losses = LossesView { readmissions: self.readmissions, awaited_window };
     }
 }

@@ -19,6 +19,8 @@ pub(in crate::node) enum Obstacle {
     UnknownVoter { size: NonZeroU32 },
     /// A lost or unknown voter may run the child until this time (rules 3 and 4).
     TakeoverWait { until: Timestamp },
+    /// The takeover wait has passed, but the other voters have not yet confirmed their views (rules 3 and 4).
+    ViewsUnconfirmed,
     /// Two voters could each consider themselves the owner (rule 5).
     VotersDisagree,
     /// The report of a balanced child's new holder may be on its way (rule 5).
@@ -39,7 +41,7 @@ impl Obstacle {
             Self::LossUnconfirmed { ref member } => {
                 PendingReason::HolderMayRun { member: member.clone() }
             }
-            Self::TakeoverWait { .. } => PendingReason::HolderStops,
+            Self::TakeoverWait { .. } | Self::ViewsUnconfirmed => PendingReason::HolderStops,
             Self::VotersDisagree | Self::ViewBarrier => PendingReason::ViewSettling,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::{Effect, Facts, Obstacle, Requirement, Takeover};
+use super::{Effect, Facts, Obstacle, Requirement, Takeover, liveness::BackendTiming};
 use crate::{id::ChildId, mutant::is_mutated, node::Contact, time::Timestamp};
 
 impl Takeover {
@@ -21,7 +21,7 @@ impl Takeover {
             && !is_mutated("lengthened grace starts at once")
         {
             // Only a probe or renewal sent after the change shows that the majority knows the longer grace period.
-            needed_until = needed_until.max(lengthened_at + self.liveness.window);
+            needed_until = needed_until.max(lengthened_at + self.liveness.backend.window);
         }
         if self.liveness.until(requirement, facts.members) > needed_until {
             return None;
@@ -68,14 +68,9 @@ impl Takeover {
         (until <= now).then_some(size)
     }
 
-    pub(super) fn on_session_began(
-        &mut self,
-        ttl: Option<Duration>,
-        window: Duration,
-        now: Timestamp,
-    ) {
-        self.liveness.ttl = ttl;
-        self.liveness.window = window;
+    pub(super) fn on_session_began(&mut self, backend: BackendTiming, now: Timestamp) {
+        self.liveness.backend = backend;
+        self.liveness.longest_window = self.liveness.longest_window.max(backend.preset_window);
         self.liveness.read_at = None;
         self.members_changed_at = now;
         if self.uses_quorum() {
@@ -153,8 +148,8 @@ impl Takeover {
         }
     }
 
-    fn poll_interval(&self) -> Duration {
-        self.liveness.window / 8
+    pub(super) fn poll_interval(&self) -> Duration {
+        self.liveness.backend.window / 8
     }
 
     fn check_validity(&mut self, facts: Facts<'_>) {
@@ -164,8 +159,13 @@ impl Takeover {
         }
         self.update_waits(facts);
         // Poll faster until every voter has responded. If a voter departs, this member recomputes the quorum from the last
-        // reading, which must therefore include any new voter.
-        if self.uses_quorum() && self.liveness.lacks_a_voter(facts.me, facts.members) {
+        // reading, which must therefore include any new voter. A waiver for unknown voters needs recent answers from all.
+        let since = if self.unknown.is_awaited() {
+            facts.now.earlier_by(self.liveness.backend.window)
+        } else {
+            Timestamp::ZERO
+        };
+        if self.uses_quorum() && self.liveness.lacks_a_voter(facts.me, facts.members, since) {
             self.effects.push(Effect::ReadContactBy(facts.now + self.poll_interval() / 4));
         }
         self.check_runs(facts);
@@ -179,6 +179,11 @@ impl Takeover {
         let until = self.liveness.until(Requirement::Quorum { size }, facts.members);
         let was_interrupted = known_until <= now && !self.has_kept_another_majority(size, facts);
         self.quorums.insert(size, until);
+
+        // A deadline that has passed since the last reading may have been renewed.
+        let has_expired = self.liveness.is_over(Requirement::Quorum { size }, now, facts.members);
+        self.note_break(size, has_expired);
+
         let interval = self.poll_interval();
         if until <= now {
             // Callers and the status report a missing quorum, so poll even if no start waits.
@@ -188,9 +193,28 @@ impl Takeover {
         if was_interrupted {
             self.on_quorum_gained(until, facts);
         }
-        if until != Timestamp::MAX {
-            // Only a reading before the deadline can show that the quorum was not interrupted.
-            self.schedule_reading(until.earlier_by(interval).max(now + interval / 8), now);
+        if until == Timestamp::MAX {
+            return;
+        }
+
+        // Only a reading before the deadline can show that the quorum was not interrupted. With a short window, a brief
+        // stall would delay the last possible reading beyond that.
+        let mut next_reading = until.earlier_by(interval);
+        if self.liveness.backend.grace_limit().is_some() {
+            next_reading = next_reading.min(now + interval * 2);
+        }
+        self.schedule_reading(next_reading.max(now + interval / 8), now);
+    }
+
+    /// Reports a break of the quorum once, if this member has a limit on the grace period.
+    fn note_break(&mut self, size: NonZeroU32, is_broken: bool) {
+        if !is_broken {
+            self.broken.remove(&size);
+        } else if self.broken.insert(size)
+            && self.liveness.backend.grace_limit().is_some()
+            && !is_mutated("planned stop outlives the quorum")
+        {
+            self.effects.push(Effect::QuorumBroke(size));
         }
     }
 
@@ -199,10 +223,10 @@ impl Takeover {
         // release then remains valid if it arrived between that time and this reading.
         self.gained_at = if self.gains > 0 {
             facts.now
-        } else if self.liveness.ttl.is_some() {
+        } else if self.liveness.backend.ttl.is_some() {
             self.members_changed_at
         } else {
-            until.earlier_by(self.liveness.window).min(facts.now)
+            until.earlier_by(self.liveness.backend.window).min(facts.now)
         };
         self.gains += 1;
         if !is_mutated("regained quorum restarts no wait") {

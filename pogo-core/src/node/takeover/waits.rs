@@ -4,13 +4,18 @@ use std::{num::NonZeroU32, time::Duration};
 
 use super::{
     Childless, Effect, Exemptions, Facts, GraceChange, Obstacle, QuorumChild, Takeover,
-    UnknownVoters, Voters, grace, unknown_voters::Absence,
+    UnknownVoters, Voters,
+    absence::{Absence, Progress, StopBound, Witness},
+    grace,
 };
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{DownReason, MemberStatus, Role},
     mutant::is_mutated,
-    node::cluster::Members,
+    node::{
+        cluster::Members,
+        wire::{Millis, TimingRecord},
+    },
     spec::Shutdown,
     time::Timestamp,
 };
@@ -34,12 +39,7 @@ impl Takeover {
             harmless: self.exemptions.harmless_for(child, facts.cordons),
             covers_unknown: !self.are_all_voters_present(child.size, facts),
         };
-        self.wait(
-            child.size,
-            self.prior_graces.longest_of(&child.id, child.grace),
-            scope,
-            facts.now,
-        )
+        self.wait(child.size, self.prior_graces.longest_of(&child.id, child.grace), scope, facts)
     }
 
     /// Returns an obstacle if a lost voter may still have a quorum. During a move, that voter could see the old holder's
@@ -47,13 +47,13 @@ impl Takeover {
     pub(in crate::node) fn wait_before_move(
         &self,
         child: &QuorumChild,
-        now: Timestamp,
+        facts: Facts<'_>,
     ) -> Option<Obstacle> {
         if is_mutated("move ignores lost voters") {
             return None;
         }
         let scope = Scope { harmless: &[], covers_unknown: false };
-        self.wait(child.size, self.prior_graces.longest_of(&child.id, child.grace), scope, now)
+        self.wait(child.size, self.prior_graces.longest_of(&child.id, child.grace), scope, facts)
     }
 
     fn wait(
@@ -61,31 +61,89 @@ impl Takeover {
         size: NonZeroU32,
         grace: Duration,
         scope: Scope<'_>,
-        now: Timestamp,
+        facts: Facts<'_>,
     ) -> Option<Obstacle> {
         if is_mutated("lost members are not waited for") {
             return None;
         }
         let needed = self.voters.needed_for_takeover(size);
-        let mut absent_since = match self.lost.absent_since(needed, scope.harmless) {
-            Ok(since) => since,
+
+        let lost = self.lost.progress(scope.harmless, |absence, timing| {
+            let needed = if is_mutated("loss needs no confirmation") { 1 } else { needed };
+            self.progress_of(absence, needed, self.stop_bound(timing, grace), facts)
+        });
+        let mut progress = match lost {
+            Ok(progress) => progress,
             Err(unconfirmed) => return Some(unconfirmed),
         };
-        if scope.covers_unknown && !is_mutated("unknown voters are not waited for") {
-            match self.unknown.absence(needed) {
-                None => return Some(Obstacle::UnknownVoter { size }),
-                Some(Absence::Since(since)) => absent_since = absent_since.max(Some(since)),
-                Some(Absence::Proven) => {}
-            }
+
+        if scope.covers_unknown
+            && !is_mutated("unknown voters are not waited for")
+            && let Some(absence) = self.unknown.absence(needed)
+        {
+            let bound = self.stop_bound(None, grace);
+            let Some(unknown) = self.progress_of(absence, needed, bound, facts) else {
+                return Some(Obstacle::UnknownVoter { size });
+            };
+            progress = progress.max(unknown);
         }
-        // An absent voter keeps its quorum for at most one window, and then has the grace period to stop the child.
-        let stops_within = self.liveness.window.saturating_add(grace);
-        let clock_drift = stops_within / 100;
-        let until = absent_since? + stops_within.saturating_add(clock_drift);
-        if until <= now || is_mutated("takeover wait is zero") {
-            return None;
+
+        match progress {
+            _ if is_mutated("takeover wait is zero") => None,
+            Progress::Over => None,
+            Progress::AwaitsAnswer => Some(Obstacle::ViewsUnconfirmed),
+            Progress::Until(until) => Some(Obstacle::TakeoverWait { until }),
         }
-        Some(Obstacle::TakeoverWait { until })
+    }
+
+    fn progress_of(
+        &self,
+        absence: &Absence,
+        needed: usize,
+        bound: StopBound,
+        facts: Facts<'_>,
+    ) -> Option<Progress> {
+        let is_current_at = |witness: BootId, at: Timestamp| {
+            witness == facts.me
+                || self.liveness.has_heard_from(witness, at)
+                || is_mutated("witnesses need not answer")
+        };
+        absence.progress(needed, bound, is_current_at, facts.now)
+    }
+
+    /// Returns how long a voter that has published `timing` can run a child with this grace period.
+    fn stop_bound(&self, timing: Option<TimingRecord>, grace: Duration) -> StopBound {
+        if is_mutated("successor waits for its own window") {
+            return StopBound { window: self.liveness.backend.window, grace };
+        }
+
+        let Some(TimingRecord { window, grace_limit, .. }) = timing else {
+            return StopBound { window: self.liveness.longest_window, grace };
+        };
+        let grace = grace_limit.map_or(grace, |limit| grace.min(limit.get()));
+        StopBound { window: window.get(), grace }
+    }
+
+    /// Updates the window that this member assumes for a voter whose record it has not read. It cannot fall during a wait.
+    fn update_longest_window(&mut self, facts: Facts<'_>) {
+        let peers = facts.members.voters().filter(|voter| voter.info.id.boot != facts.me);
+        let published = peers.flat_map(|peer| {
+            let own = peer.timing().map(|timing| timing.window);
+            let awaited = peer.view.as_ref().map(|view| view.quorum.losses.awaited_window);
+            [own, awaited.filter(|_| !is_mutated("awaited window is ignored"))]
+        });
+        let known = published.flatten().map(Millis::get).chain(self.lost.windows());
+
+        let least = if self.awaits_nobody {
+            self.liveness.backend.preset_window
+        } else {
+            self.liveness.longest_window
+        };
+        let longest = known.fold(least, Duration::max);
+        if longest != self.liveness.longest_window {
+            self.liveness.longest_window = longest;
+            self.effects.extend([Effect::PublishView, Effect::RetryStarts]);
+        }
     }
 
     pub(super) fn on_snapshot_read(&mut self, is_first: bool, facts: Facts<'_>) {
@@ -119,6 +177,10 @@ impl Takeover {
 
     pub(super) fn on_member_changed(&mut self, boot: BootId, is_new: bool, facts: Facts<'_>) {
         self.track_childless(boot, is_new, facts);
+        if is_new && self.lost.contains_voter(boot) && self.uses_quorum() {
+            self.readmissions = self.readmissions.wrapping_add(1);
+            self.count_views(facts);
+        }
         self.end_loss_if_returned(boot, facts.members);
         if !is_new {
             return;
@@ -137,7 +199,7 @@ impl Takeover {
             self.gains_as_candidate = self.gains;
             self.quorums.values_mut().for_each(|until| *until = Timestamp::ZERO);
             self.assume_missed_voters();
-            self.lost.discount_own_view();
+            self.lost.discount_own_view(facts.me);
         }
         self.count_views(facts);
         self.recheck_quorums(facts);
@@ -155,6 +217,7 @@ impl Takeover {
         &mut self,
         id: &MemberId,
         role: Role,
+        timing: Option<TimingRecord>,
         reason: DownReason,
         facts: Facts<'_>,
     ) {
@@ -167,15 +230,21 @@ impl Takeover {
             self.count_views(facts);
         } else {
             self.recheck_quorums(facts);
-            self.on_loss(id, role, facts);
+            self.on_loss(id, role, timing, facts);
         }
         if self.childless.boots.remove(&id.boot) {
             self.lost.mark_childless(id.boot);
         }
     }
 
-    pub(super) fn on_loss(&mut self, id: &MemberId, role: Role, facts: Facts<'_>) {
-        self.lost.add(id, role, facts.now);
+    pub(super) fn on_loss(
+        &mut self,
+        id: &MemberId,
+        role: Role,
+        timing: Option<TimingRecord>,
+        facts: Facts<'_>,
+    ) {
+        self.lost.add(id, role, timing, facts.now);
         self.effects.push(Effect::ShareFailures);
         self.count_views(facts);
     }
@@ -225,16 +294,28 @@ impl Takeover {
             self.lost.clear_left();
             return;
         }
-        let Facts { me, now, members, .. } = facts;
-        let peers = members.voters().filter(|it| it.info.id.boot != me);
-        let views: Vec<_> = peers.filter_map(|it| it.view.as_ref()).collect();
-        let mut has_changed = self.lost.count_views(&views, now);
+        self.update_longest_window(facts);
+
+        let Facts { now, members, .. } = facts;
+        let me = Witness { boot: facts.me, readmissions: self.readmissions };
+        let peers = members.voters().filter(|voter| voter.info.id.boot != me.boot);
+        let views: Vec<_> = peers
+            .filter_map(|peer| {
+                let view = peer.view.as_ref()?;
+                let is_counted = !is_mutated("brief return is overlooked");
+                let readmissions = if is_counted { view.quorum.losses.readmissions } else { 0 };
+                Some((Witness { boot: peer.info.id.boot, readmissions }, view))
+            })
+            .collect();
+        let mut has_changed = self.lost.count_views(me, &views, |boot| members.is_live(boot), now);
+
         let mut known = members.boots();
         known.extend(self.lost.boots());
         known.sort_unstable();
         let has_known_children =
             |boot| has_reported(members, boot) || self.childless.boots.contains(&boot);
-        has_changed |= self.unknown.count_views(&views, &known, has_known_children, now);
+        has_changed |= self.unknown.count_views(me, &views, &known, has_known_children, now);
+
         if has_changed {
             self.effects.push(Effect::RetryStarts);
         }
@@ -248,32 +329,25 @@ impl Takeover {
         if !self.uses_quorum() {
             return;
         }
-        // Record the waiver, because a later graceful leave may end its conditions.
-        if self.unknown.is_awaited() && self.are_unknown_voters_ruled_out(facts) {
-            self.unknown.rule_out();
-            self.effects.extend([Effect::RetryStarts, Effect::ReasonsChanged]);
-        }
         let grace = self.longest_grace.max(grace(Shutdown::default()));
-        if !self.childless.knows_all_holders && facts.members.is_voter(facts.me) {
-            let lost: Vec<_> = self.lost.boots().copied().collect();
-            let unknown = Scope { harmless: &lost, covers_unknown: true };
-            let has_ended = self
-                .quorum_sizes()
-                .all(|size| self.wait(size, grace, unknown, facts.now).is_none());
-            self.childless.knows_all_holders = has_ended;
-        }
+        self.end_wait_for_unknown_voters(grace, facts);
+
         let everyone = Scope { harmless: &[], covers_unknown: true };
         let mut awaits_nobody = facts.members.is_voter(facts.me);
         for (size, quorum_until) in self.quorum_deadlines().collect::<Vec<_>>() {
-            let obstacle = self.wait(size, grace, everyone, facts.now);
+            let obstacle = self.wait(size, grace, everyone, facts);
             awaits_nobody &= quorum_until > facts.now && obstacle.is_none();
+
             if let Some(Obstacle::TakeoverWait { until }) = obstacle {
                 self.schedule_reading(until, facts.now);
+            } else if obstacle == Some(Obstacle::ViewsUnconfirmed) {
+                self.schedule_reading(facts.now + self.poll_interval(), facts.now);
             }
         }
         if self.awaits_nobody == awaits_nobody {
             return;
         }
+
         self.awaits_nobody = awaits_nobody;
         self.effects.push(Effect::PublishView);
         if awaits_nobody {
@@ -281,6 +355,27 @@ impl Takeover {
             self.exemptions = Exemptions::default();
             self.unknown.forget_sightings();
             self.lost.end_waits();
+            self.update_longest_window(facts);
+        }
+    }
+
+    /// Records that the wait for unknown voters is waived or over, because a later graceful leave may remove the evidence.
+    fn end_wait_for_unknown_voters(&mut self, grace: Duration, facts: Facts<'_>) {
+        if self.unknown.is_awaited() && self.are_unknown_voters_ruled_out(facts) {
+            self.unknown.rule_out();
+            self.effects.extend([Effect::RetryStarts, Effect::ReasonsChanged]);
+        }
+
+        let is_open = self.unknown.is_awaited() || !self.childless.knows_all_holders;
+        if !is_open || !facts.members.is_voter(facts.me) {
+            return;
+        }
+
+        let lost: Vec<_> = self.lost.boots().copied().collect();
+        let unknown = Scope { harmless: &lost, covers_unknown: true };
+        if self.quorum_sizes().all(|size| self.wait(size, grace, unknown, facts).is_none()) {
+            self.unknown.rule_out();
+            self.childless.knows_all_holders = true;
         }
     }
 }

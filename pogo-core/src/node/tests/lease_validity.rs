@@ -556,6 +556,21 @@ fn release_of_a_draining_voter_is_taken_after_a_stall_if_all_voters_answer() {
     }
 }
 
+/// The draining voter leaves soon, and the waiver needs its answer.
+#[test]
+fn release_is_taken_after_a_stall_as_soon_as_the_last_voter_answers() {
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
+    solo.report("e", &child, ReportPhase::Running);
+    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
+
+    solo.hear_for(WINDOW * 2, &[]);
+    solo.report("e", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    solo.hear_for(WINDOW / 5, &["b", "c", "d"]);
+    solo.hear_for(WINDOW / 10, &["b", "c", "d", "e"]);
+    assert_eq!(solo.started.len(), 1);
+}
+
 /// Cancelling the prepared start must also invalidate its claim.
 #[test]
 fn eviction_invalidates_the_claim_of_a_prepared_start() {

@@ -20,6 +20,7 @@ mod exits_during_leave;
 mod failed_moves;
 mod failed_starts;
 mod failing;
+mod failover;
 mod fencing;
 mod forks;
 mod garbage_collection;

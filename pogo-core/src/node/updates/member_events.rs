@@ -53,7 +53,8 @@ impl Node {
         {
             // The member is rejoining, and this member missed the end of its previous session.
             let role = info.metadata.role();
-            self.notify_takeover(takeover::Event::LossLearned { id: &info.id, role });
+            let timing = self.members.get(boot).and_then(Member::timing);
+            self.notify_takeover(takeover::Event::LossLearned { id: &info.id, role, timing });
         }
 
         let kept = self.members.keeps(boot);
@@ -202,7 +203,13 @@ impl Node {
         }
 
         self.publisher.view_changed();
-        self.notify_takeover(takeover::Event::MemberGone { id: &member.info.id, role, reason });
+        let timing = member.timing();
+        self.notify_takeover(takeover::Event::MemberGone {
+            id: &member.info.id,
+            role,
+            timing,
+            reason,
+        });
         self.note_lost_kinds(&member);
         if is_mutated("observers miss a departure") {
             return;

@@ -24,6 +24,7 @@ impl Node {
             joined_at: self.rollout.joined_at,
             former_rejections: self.rollout.former_rejections.clone(),
             trial: Some(self.rollout.verdict()),
+            timing: Some(self.takeover.liveness().timing_record(&self.config)),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),

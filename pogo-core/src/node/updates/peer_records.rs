@@ -160,12 +160,19 @@ impl Node {
             }
         }
 
-        let view_update = updates.iter().find(|update| update.key == OwnedKey::View.to_key());
-        let view = view_update.and_then(|update| ViewRecord::unpack(update.value.as_ref()?).ok());
+        let value_of = |key: OwnedKey| {
+            let key = key.to_key();
+            updates.iter().find(|update| update.key == key)?.value.as_ref()
+        };
+        let view = value_of(OwnedKey::View).and_then(|bytes| ViewRecord::unpack(bytes).ok());
+        let timing =
+            value_of(OwnedKey::Metadata).and_then(|bytes| MetadataRecord::read(bytes).ok()?.timing);
+
         // Without a readable view, assume that the member was a voter.
         let may_be_voter = view.is_none_or(|view| !view.quorum.non_voters.contains(&member.boot));
         if may_be_voter {
-            self.notify_takeover(takeover::Event::LossLearned { id: member, role: Role::Voter });
+            let loss = takeover::Event::LossLearned { id: member, role: Role::Voter, timing };
+            self.notify_takeover(loss);
         }
     }
 

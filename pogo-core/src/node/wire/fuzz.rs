@@ -85,7 +85,14 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
             digest: 5,
             cordons: 1,
             inactive: Vec::new(),
-            quorum: super::QuorumView { non_voters: vec![boot], awaits_nobody: true },
+            quorum: super::QuorumView {
+                non_voters: vec![boot],
+                awaits_nobody: true,
+                losses: super::LossesView {
+                    readmissions: 1,
+                    awaited_window: super::Millis::default(),
+                },
+            },
         }
         .pack(),
         to_json(&CrashesRecord {

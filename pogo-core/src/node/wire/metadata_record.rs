@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{RecordError, TrialRecord, from_json};
+use super::{RecordError, TimingRecord, TrialRecord, from_json};
 use crate::{
     id::{Kind, MemberName, SetName},
     placement::MaxLoad,
@@ -68,6 +68,9 @@ pub(in crate::node) struct MetadataRecord {
     /// The verdict of the process's trial (R31). Releases up to 0.6.0 publish none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) trial: Option<TrialRecord>,
+    /// The durations for which other voters must wait (R17). Releases up to 0.7.0 publish none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) timing: Option<TimingRecord>,
 }
 
 /// Identifies a list of a set.

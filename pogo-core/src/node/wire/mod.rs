@@ -16,6 +16,7 @@ pub(super) mod manifest;
 mod metadata_record;
 mod offer;
 mod spec_record;
+mod timing_record;
 mod trial_record;
 mod view_record;
 
@@ -32,13 +33,14 @@ pub use self::metadata_record::ListId;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
+pub(super) use self::timing_record::{Millis, TimingRecord};
 #[cfg_attr(
     not(feature = "runtime"),
     expect(unreachable_pub, reason = "the runtime exports it")
 )]
 pub use self::trial_record::TrialStage;
 pub(super) use self::trial_record::{Fault, TrialRecord};
-pub(super) use self::view_record::{QuorumView, ViewRecord};
+pub(super) use self::view_record::{LossesView, QuorumView, ViewRecord};
 use super::StopDelay;
 use crate::{
     history::Branch,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{RecordError, take_packed, to_packed};
+use super::{Millis, RecordError, take_packed, to_packed};
 use crate::id::BootId;
 
 /// A member's published membership view, stored under the key `v`.
@@ -31,20 +31,38 @@ pub(in crate::node) struct QuorumView {
     pub(in crate::node) non_voters: Vec<BootId>,
     /// Whether all takeover waits of the publisher have ended.
     pub(in crate::node) awaits_nobody: bool,
+    /// A second trailer, which 0.7.0 and earlier ignore.
+    #[serde(skip)]
+    pub(in crate::node) losses: LossesView,
+}
+
+/// What a voter's view says about the voters that it has lost (R17).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::node) struct LossesView {
+    /// How often the publisher has readmitted a lost voter.
+    pub(in crate::node) readmissions: u32,
+    /// The longest window of a voter that the publisher may be waiting for. It is zero unless it exceeds the publisher's own.
+    pub(in crate::node) awaited_window: Millis,
 }
 
 impl ViewRecord {
     pub(in crate::node) fn pack(&self) -> Result<Bytes, RecordError> {
         if self.quorum == QuorumView::default() {
             to_packed(self)
-        } else {
+        } else if self.quorum.losses == LossesView::default() {
             to_packed(&(self, &self.quorum))
+        } else {
+            to_packed(&(self, &self.quorum, self.quorum.losses))
         }
     }
 
     pub(in crate::node) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
-        let (view, trailer): (Self, _) = take_packed(bytes)?;
-        Ok(Self { quorum: postcard::from_bytes(trailer).unwrap_or_default(), ..view })
+        let (view, trailers): (Self, _) = take_packed(bytes)?;
+        let (quorum, rest): (QuorumView, _) =
+            postcard::take_from_bytes(trailers).unwrap_or_default();
+        let losses = postcard::from_bytes(rest).unwrap_or_default();
+
+        Ok(Self { quorum: QuorumView { losses, ..quorum }, ..view })
     }
 
     /// Returns whether the member is cordoned.

@@ -18,7 +18,7 @@ use std::{
 };
 
 use crate::{
-    membership::Presence,
+    membership::{Capabilities, Presence, holds::Holds},
     node::lease_margin,
     time::{Clock, Timestamp},
 };
@@ -31,12 +31,38 @@ pub(in crate::runtime) trait Lease: Send + Sync {
     fn deadline(&self) -> Option<Timestamp>;
 }
 
-/// The lease of a backend session.
-struct SessionLease(Arc<dyn Presence>);
+/// The hold of a session that has `failover` on a store (R50).
+#[derive(Debug, Clone)]
+pub(in crate::runtime) struct Hold(Option<Arc<dyn Holds>>);
+
+impl Hold {
+    /// Returns `None` if only the lease applies to this backend.
+    pub(in crate::runtime) fn of(presence: &dyn Presence, backend: &Capabilities) -> Option<Self> {
+        (backend.failover.is_some() && backend.lease_ttl.is_some()).then(|| Self(presence.holds()))
+    }
+
+    /// Returns the time by which strict runs must have ended. If a wrapper of the backend hides the hold, a guardian may
+    /// still expel this member, so none may run.
+    pub(in crate::runtime) fn deadline(&self) -> Timestamp {
+        self.0.as_ref().map_or(Timestamp::ZERO, |holds| holds.deadline().get())
+    }
+}
+
+/// The lease of a backend session, shortened to its hold.
+struct SessionLease {
+    presence: Arc<dyn Presence>,
+    hold: Option<Hold>,
+    margin: Duration,
+}
 
 impl Lease for SessionLease {
     fn deadline(&self) -> Option<Timestamp> {
-        self.0.lease_deadline()
+        // A hold begins at the lease's deadline, so a lease that is read after the hold could exceed a new hold.
+        let lease = self.presence.lease_deadline()?;
+        let Some(hold) = &self.hold else { return Some(lease) };
+
+        // The fence subtracts the lease's margin, but the hold's deadline already has one of its own.
+        Some(lease.min(hold.deadline() + self.margin))
     }
 }
 
@@ -84,11 +110,13 @@ struct Inner {
 impl Fence {
     pub(in crate::runtime) fn new(
         presence: Option<Arc<dyn Presence>>,
+        hold: Option<Hold>,
         clock: Arc<dyn Clock>,
         ttl: Duration,
     ) -> Self {
-        let lease = presence.map(|presence| Arc::new(SessionLease(presence)) as Arc<dyn Lease>);
-        Self::over(lease, clock, ttl)
+        let margin = lease_margin(ttl);
+        let lease = presence.map(|presence| SessionLease { presence, hold, margin });
+        Self::over(lease.map(|lease| Arc::new(lease) as Arc<dyn Lease>), clock, ttl)
     }
 
     pub(in crate::runtime) fn over(
@@ -198,7 +226,7 @@ mod tests {
         manual_clock.lease.store(seconds(10), Ordering::SeqCst);
         let presence = Arc::<ManualClock>::clone(&manual_clock);
         let clock = Arc::<ManualClock>::clone(&manual_clock);
-        let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
+        let fence = Fence::new(Some(presence), None, clock, Duration::from_secs(10));
         assert_eq!(fence.valid_for(), Duration::from_secs(9));
         let polls = AtomicU32::new(0);
         let child = std::future::poll_fn(|_context| {
@@ -224,7 +252,7 @@ mod tests {
         manual_clock.lease.store(seconds(10), Ordering::SeqCst);
         let presence = Arc::<ManualClock>::clone(&manual_clock);
         let clock = Arc::<ManualClock>::clone(&manual_clock);
-        let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
+        let fence = Fence::new(Some(presence), None, clock, Duration::from_secs(10));
         manual_clock.lease.store(0, Ordering::SeqCst);
         manual_clock.now.store(seconds(4), Ordering::SeqCst);
         assert_eq!(fence.valid_for(), Duration::from_secs(5));
@@ -251,8 +279,25 @@ mod tests {
     }
 
     #[test]
+    fn strict_child_is_never_polled_if_a_wrapper_hides_its_hold() {
+        let session = Arc::<ManualClock>::default();
+        session.lease.store(seconds(10), Ordering::SeqCst);
+        let ttl = Duration::from_secs(10);
+        let mut backend = Capabilities::least(ttl, ttl);
+        backend.lease_ttl = Some(ttl);
+
+        for (failover, is_past) in [(None, false), (Some(Duration::from_secs(2)), true)] {
+            backend.failover = failover;
+            let hold = Hold::of(&*session, &backend);
+            let presence = Arc::<ManualClock>::clone(&session);
+            let clock = Arc::<ManualClock>::clone(&session);
+            assert_eq!(Fence::new(Some(presence), hold, clock, ttl).is_past(), is_past);
+        }
+    }
+
+    #[test]
     fn strict_child_without_a_session_is_never_polled() {
-        let fence = Fence::new(None, Arc::<ManualClock>::default(), Duration::from_secs(10));
+        let fence = Fence::new(None, None, Arc::<ManualClock>::default(), Duration::from_secs(10));
         let mut child = Fenced::new(Some(&fence), std::future::ready(()));
         let polled = Pin::new(&mut child).poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(polled, Poll::Ready(None));

@@ -14,8 +14,8 @@ use crate::{
     id::{Kind, MemberId, RequestId},
     membership::Answer,
     node::{
-        AllowList, AllowListError, Contact, EntityMode, Event, Input, Inspect, MemberView,
-        MembershipRequest, Node, Reply, Request,
+        AllowList, AllowListError, EntityMode, Event, Input, Inspect, MemberView,
+        MembershipRequest, Node, Reading, Reply, Request,
     },
     runtime::{
         calls::router::Router,
@@ -85,7 +85,7 @@ impl Dispatcher {
         command: Command,
         now: Timestamp,
         node: &Node,
-        contact: impl FnOnce() -> Option<Contact>,
+        reading: impl FnOnce() -> Option<Reading>,
     ) -> Option<Action> {
         let inspect = node.inspect();
         match command {
@@ -128,7 +128,7 @@ impl Dispatcher {
                 let _sent = reply.send(self.is_store_full);
             }
             Command::StopDeadline(spec, reply) => {
-                let _sent = reply.send(StopDeadline::at(now, node, &spec, contact()));
+                let _sent = reply.send(StopDeadline::at(now, node, &spec, reading()));
             }
             Command::Subscribe(filter, reply) => {
                 drop(reply.send(self.observers.subscribe(filter, inspect)));

@@ -26,11 +26,11 @@ use crate::{
     id::{MemberId, RequestId},
     invisible::Escaped,
     membership::{Capabilities, Event, Presence},
-    node::{Input, MemberView, MembershipRequest, Node, Output, Request, StartChild},
+    node::{Input, MemberView, MembershipRequest, Node, Output, Reading, Request, StartChild},
     random::Rng,
     runtime::{
         calls::listener::Listener,
-        child::fence::Fence,
+        child::fence::{Fence, Hold},
         error::StartError,
         messages::{command::Command, notice::Notice, problem::Topic},
         primitives::{
@@ -270,7 +270,10 @@ impl Driver {
             self.dropped_runs.on_shutdown(now);
         }
 
-        match self.dispatcher.dispatch(command, now, &self.node, || self.sessions.contact()) {
+        match self
+            .dispatcher
+            .dispatch(command, now, &self.node, || self.sessions.reading(&self.capabilities))
+        {
             Some(Action::Input(input)) => return self.handle(input),
             Some(Action::Backend(id, request)) => self.sessions.request(id, request),
             Some(Action::Sleep(after, reply)) => drop(tokio::spawn(reply_after(after, reply))),
@@ -310,7 +313,9 @@ impl Driver {
     fn start_child(&mut self, start: StartChild) {
         let fence = match self.capabilities.lease_ttl {
             Some(ttl) if start.token.is_some() => {
-                Some(Fence::new(self.sessions.presence(), Arc::clone(&self.clock), ttl))
+                let presence = self.sessions.presence();
+                let hold = presence.as_deref().and_then(|it| Hold::of(it, &self.capabilities));
+                Some(Fence::new(presence, hold, Arc::clone(&self.clock), ttl))
             }
             _ => self.quorums.fence(&start.spec),
         };
@@ -384,7 +389,13 @@ impl Driver {
             Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
             Output::Membership(id, request) => self.sessions.request(id, request),
             Output::ReadContact => {
-                let Some(contact) = self.sessions.contact() else { return false };
+                let Some(Reading { contact, hold }) = self.sessions.reading(&self.capabilities)
+                else {
+                    return false;
+                };
+                if let Some(deadline) = hold {
+                    self.node.handle(now, Input::Hold(deadline));
+                }
                 return self.handle(Input::Contact(contact));
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),

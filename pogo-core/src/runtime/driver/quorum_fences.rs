@@ -1,6 +1,6 @@
 //! Gives each quorum run a fence, and renews the fences from the node's probe results (R17).
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
+use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc, time::Duration};
 
 use crate::{
     node::{Inspect, grace},
@@ -13,12 +13,19 @@ use crate::{
 pub(in crate::runtime) struct QuorumFences {
     clock: Arc<dyn Clock>,
     default_mode: Exclusivity,
+    /// The longest grace period after a loss of quorum.
+    grace_limit: Duration,
     quorums: BTreeMap<NonZeroU32, Arc<ManualLease>>,
 }
 
 impl QuorumFences {
     pub(in crate::runtime) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, default_mode: Exclusivity::Available, quorums: BTreeMap::new() }
+        Self {
+            clock,
+            default_mode: Exclusivity::Available,
+            grace_limit: Duration::MAX,
+            quorums: BTreeMap::new(),
+        }
     }
 
     /// Takes over the node's deadlines, which `convert` translates to the clock of the fences. Calls `on_regain` before it
@@ -30,6 +37,8 @@ impl QuorumFences {
         on_regain: impl Fn(),
     ) {
         self.default_mode = node.default_exclusivity();
+        self.grace_limit = node.grace_limit().unwrap_or(Duration::MAX);
+
         for (size, until) in node.quorum_deadlines() {
             let quorum = self.quorums.entry(size).or_default();
             let until = convert(until);
@@ -49,7 +58,8 @@ impl QuorumFences {
             return None;
         };
         let quorum = Arc::clone(self.quorums.get(&size)?);
-        Some(Fence::of_quorum(quorum, Arc::clone(&self.clock), grace(spec.shutdown)))
+        let grace = grace(spec.shutdown).min(self.grace_limit);
+        Some(Fence::of_quorum(quorum, Arc::clone(&self.clock), grace))
     }
 }
 

@@ -28,10 +28,13 @@ use crate::{
     JOIN_LOG, LOG,
     id::{MemberId, RequestId},
     invisible::Escaped,
-    membership::{Backoff, Event, Join, Membership, MembershipError, Presence, Session},
-    node::{Answer, Contact, MembershipRequest},
+    membership::{
+        Backoff, Capabilities, Event, Join, Membership, MembershipError, Presence, Session,
+    },
+    node::{Answer, Contact, MembershipRequest, Reading},
     random::Rng,
     runtime::{
+        child::fence::Hold,
         error::StartError,
         metrics::histogram::Histogram,
         primitives::seeded_select::{select, some},
@@ -331,12 +334,16 @@ impl SessionManager {
         &self.times
     }
 
-    /// Returns the lease deadline and peer probe results, or `None` without a session.
-    pub(super) fn contact(&self) -> Option<Contact> {
+    /// Returns the deadlines and peer probe results, or `None` without a session.
+    pub(super) fn reading(&self, backend: &Capabilities) -> Option<Reading> {
         let State::Joined(session) = &self.state else { return None };
+
+        // A hold begins at the lease's deadline, so the lease must be read first.
         let lease = session.presence.lease_deadline();
+        let hold = Hold::of(&*session.presence, backend).map(|hold| hold.deadline());
         let answered = session.presence.contacts();
-        Some(Contact { lease, answered })
+
+        Some(Reading { contact: Contact { lease, answered }, hold })
     }
 
     /// Returns the current session's `Presence`, if any.

@@ -90,7 +90,9 @@ impl<B> Supervisor<B> {
     /// the default grace period. Returns zero before the first join.
     #[doc(hidden)]
     pub fn failover_time(&self) -> Duration {
-        let of = |it: &Capabilities| it.detection * 2 + grace(Shutdown::default()) + it.view_settle;
+        let of = |it: &Capabilities| {
+            it.preset_detection() * 2 + grace(Shutdown::default()) + it.view_settle
+        };
         self.inner.facts.backend().map(of).unwrap_or_default()
     }
 

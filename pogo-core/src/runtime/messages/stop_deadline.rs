@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    node::{Contact, Node},
+    node::{Node, Reading},
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -27,9 +27,9 @@ impl StopDeadline {
         now: Timestamp,
         node: &Node,
         spec: &ChildSpec,
-        contact: Option<Contact>,
+        reading: Option<Reading>,
     ) -> Option<Self> {
-        let (stop_at, grace) = node.stop_deadline(spec, contact)?;
+        let (stop_at, grace) = node.stop_deadline(spec, reading)?;
         // Zero means that there is no lease or quorum at all. It is not a time to count the grace period from.
         let kill_at = if stop_at == Timestamp::ZERO { stop_at } else { stop_at + grace };
         Some(Self { stop_in: stop_at.since(now), kill_in: kill_at.since(now) })

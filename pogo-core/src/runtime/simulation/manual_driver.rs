@@ -16,7 +16,7 @@ use super::asker::Asker;
 use crate::{
     id::{MemberName, RequestId},
     membership::{Answer, MembershipError, MembershipRequest},
-    node::{Contact, Event, Input, Inspect, Node, Reply},
+    node::{Contact, Event, Input, Inspect, Node, Reading, Reply},
     runtime::{
         calls::{router::Router, timer::CallTimer},
         driver::{
@@ -140,8 +140,10 @@ impl ManualDriver {
         node: &Node,
         contact: &dyn Fn() -> Option<Contact>,
     ) -> Option<HandleEffect> {
+        let reading = || Some(Reading { contact: contact()?, hold: None });
+
         while let Some(command) = self.next.take().or_else(|| self.commands.try_recv().ok()) {
-            match self.dispatcher.dispatch(command, now, node, contact) {
+            match self.dispatcher.dispatch(command, now, node, reading) {
                 Some(Action::Input(input)) => return Some(HandleEffect::Input(input)),
                 Some(Action::Backend(id, request)) => {
                     return Some(HandleEffect::Backend(id, request));

@@ -58,7 +58,7 @@ impl<A: Address> Engine<A> {
                 self.links.send_to_all(links, hashes, &mut self.env);
             }
         }
-        self.env.arm_after(Timer::Dump(number), self.config.timing.detection);
+        self.env.arm_after(Timer::Dump(number), self.preset_window);
         self.advance_dump(number);
     }
 

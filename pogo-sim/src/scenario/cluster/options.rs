@@ -47,6 +47,10 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         let timing = timing.get(at).unwrap_or(&Timing::LAN);
         options.detection = timing.detection;
         options.view_settle = timing.view_settle;
+        options.failover = draw_failover(draws);
+
+        let shortest = options.failover.iter().copied().filter(|time| !time.is_zero()).min();
+        let timing = timing.shortened(&Timing::LOCAL, shortest);
         // Limit a round trip to about a quarter of the probe timeout.
         options.latency = millis("latency", &[0, 2, 10, 40]).min(whole(timing.probe_timeout / 10));
         options.delay = millis("delay", &[0, 1, 5, 20]).min(whole(timing.probe_timeout / 20));
@@ -77,6 +81,20 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         }
     }
     Options { settle: settle(&options), check_moves: true, ..options }
+}
+
+/// Picks up to three values of `failover` for some plans. With 0, a process does not have the parameter.
+fn draw_failover(draws: Draws) -> Vec<Duration> {
+    const SECONDS: [u64; 5] = [0, 2, 2, 4, 8];
+
+    if !draws.chance("cluster option", "has failover", 0, 350) {
+        return Vec::new();
+    }
+
+    let count = 1 + draws.below("cluster option", "failover values", 0, 3);
+    let choices = (0..count).map(|turn| draws.below("cluster option", "failover value", turn, 5));
+    let seconds = choices.filter_map(|choice| SECONDS.get(usize::try_from(choice).ok()?));
+    seconds.copied().map(Duration::from_secs).collect()
 }
 
 /// Returns a convergence deadline that allows for several rounds of every timeout.

@@ -24,7 +24,7 @@ const SOCKET_BUFFER: usize = 256;
 
 /// The interface that the network needs from a gossip engine. Tests substitute a recorder.
 pub(in crate::world) trait Endpoint: Debug {
-    fn new(config: Config, seed: u64, now: Now) -> Self;
+    fn new(config: Config, preset_window: Duration, seed: u64, now: Now) -> Self;
     fn handle(&mut self, now: Now, input: Input);
     fn poll_output(&mut self) -> Option<Output>;
     fn poll_timeout(&self) -> Option<Timestamp>;
@@ -35,8 +35,8 @@ pub(in crate::world) trait Endpoint: Debug {
 }
 
 impl Endpoint for Engine {
-    fn new(config: Config, seed: u64, now: Now) -> Self {
-        Self::new(config, seed, now)
+    fn new(config: Config, preset_window: Duration, seed: u64, now: Now) -> Self {
+        Self::with_preset_window(config, preset_window, seed, now)
     }
     fn handle(&mut self, now: Now, input: Input) {
         self.handle(now, input);

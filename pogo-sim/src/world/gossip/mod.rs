@@ -53,7 +53,7 @@ use super::{
     host::HostClock,
 };
 use crate::{
-    plan::{Op, Plan, roles::votes},
+    plan::{Op, Options, Plan, roles::votes},
     queue::Queue,
 };
 
@@ -97,7 +97,10 @@ pub(super) struct Net<E> {
     link_faults: LinkFaults,
     /// Bytes per second in each direction of a stream, if limited.
     bandwidth: Option<NonZeroU32>,
+    /// The preset of all processes.
     timing: Timing,
+    /// The settings that give each process its `failover`.
+    options: Options,
     seeds: usize,
     join_within: Duration,
     is_encoded: bool,
@@ -170,6 +173,7 @@ impl<E: Endpoint> Net<E> {
             link_faults: LinkFaults::new(options),
             bandwidth: NonZeroU32::new(options.bandwidth.saturating_mul(1_000)),
             timing: options.timing(),
+            options: options.clone(),
             seeds: usize::try_from(options.seeds).unwrap_or(0),
             join_within: options.join_within,
             is_encoded: options.encoded,
@@ -191,6 +195,7 @@ impl<E: Endpoint> Net<E> {
         let Some(index) = self.index(&process.host) else { return };
         let seeds = self.seeds_of(index);
         let (id, seed) = self.sampler.identity(process);
+        let failover = self.options.failover_of(&process.host, process.start);
         let Some(machine) = self.machines.get_mut(index) else { return };
         let config = Config {
             backend: "gossip",
@@ -198,11 +203,11 @@ impl<E: Endpoint> Net<E> {
             addr: machine.addr,
             seeds: seeds.len(),
             form: Form::Alone,
-            timing: self.timing.clone(),
+            timing: self.timing.shortened(&Timing::LOCAL, failover),
             mesh: FULL_MESH,
             trust: Trust::default(),
         };
-        let mut engine = E::new(config, seed, clock.read(now));
+        let mut engine = E::new(config, self.timing.detection, seed, clock.read(now));
         if self.has_disks {
             engine.open_disk(&machine.disk);
         }
@@ -463,6 +468,11 @@ impl<E: Endpoint> Net<E> {
                 capabilities.dumps = true;
                 capabilities.quorum_records = true;
                 capabilities.contacts = true;
+
+                let machine = self.machines.get(index);
+                let failover = machine.and_then(|it| self.options.failover_of(&it.name, start));
+                let timing = self.timing.shortened(&Timing::LOCAL, failover);
+                timing.apply_failover(failover, &mut capabilities);
                 BackendOutput::Joined(Session(session.0), me, capabilities)
             }
             Output::Contact { session, member, asked } => {

@@ -16,7 +16,7 @@ struct Recorder {
 }
 
 impl Endpoint for Recorder {
-    fn new(_config: Config, _seed: u64, _now: Now) -> Self {
+    fn new(_config: Config, _preset_window: Duration, _seed: u64, _now: Now) -> Self {
         Self { inputs: Vec::new(), outputs: VecDeque::new() }
     }
     fn handle(&mut self, _now: Now, input: Input) {

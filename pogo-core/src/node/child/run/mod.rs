@@ -50,6 +50,6 @@ pub(in crate::node) use self::{
         clear_failures, extend_start, on_alarm_failed, on_app_status, on_health, on_ready,
         on_served, on_stuck,
     },
-    stops::{on_idle_timeout, request_stop, try_move},
+    stops::{on_idle_timeout, request_stop, shorten_stop, try_move},
 };
 pub(super) use self::{handover::on_export, starts::set_awaits_state};

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     id::RunId,
     node::{
-        Event, Output, StopDelay,
+        Event, Output, StopDelay, StopReason,
         child::{Child, ChildView, DrainNote, Effect, Move, state, stop},
         wire::Suspension,
     },
@@ -49,6 +49,18 @@ pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) 
     set_phase(view, Phase::Stopping { run, cause }, "stop requested");
     view.emit_event(Event::RunStopping { id: view.id.clone(), run, reason: reason.clone() });
     view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });
+}
+
+/// Limits the rest of a planned stop after a break in the quorum, because the successor waits only for the limit (R17).
+pub(in crate::node) fn shorten_stop(view: &mut ChildView<'_>) {
+    let Some(local) = view.child.local() else { return };
+    let Phase::Stopping { run, cause } = local.phase else { return };
+
+    let shutdown = view.member.last_grace(&local.spec);
+    if cause != StopCause::OwnershipLost && shutdown != local.spec.shutdown {
+        let reason = StopReason::OwnershipLost;
+        view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });
+    }
 }
 
 /// Records when a superseded instance began to overlap with its duplicate.

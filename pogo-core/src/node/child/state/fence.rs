@@ -1,5 +1,6 @@
 //! Fencing: keeps an instance that has been replaced from overwriting the state of its successor (R9).
 
+use super::machines::QuorumDeadline;
 use crate::{
     history::Replica,
     id::BootId,
@@ -91,16 +92,23 @@ pub(super) fn precedes_successor(
     if !needs_quorum {
         return !has_lost_ownership(member, local);
     }
-    let deadline = local.state.writing().quorum_deadline();
-    local.stop_cause() != Some(StopCause::NameTaken)
-        && member.now.mono < deadline.unwrap_or_else(|| member.takeover_time(local.spec()))
+
+    let current = member.takeover_time(local.spec());
+    let deadline = match local.state.writing().quorum_deadline() {
+        None => current,
+        Some(known) if known.gains == member.quorum_gains => known.at.max(current),
+        // Other members do not wait for a quorum that this member has regained.
+        Some(known) => known.at,
+    };
+    local.stop_cause() != Some(StopCause::NameTaken) && member.now.mono < deadline
 }
 
-/// Fixes the time until which the checkpoints of a stopping quorum child can be acknowledged. Other members do not
-/// wait for a quorum that its member regains.
+/// Limits the time until which the checkpoints of a stopping quorum child can be acknowledged. The limit advances until the
+/// quorum breaks.
 pub(in crate::node::child) fn limit_checkpoints(member: &MemberFacts<'_>, local: &mut Local) {
     if member.state_quorum(local.spec()).is_some() {
-        let deadline = member.takeover_time(local.spec());
+        let at = member.takeover_time(local.spec());
+        let deadline = QuorumDeadline { at, gains: member.quorum_gains };
         local.state.machines_mut().writing.set_quorum_deadline(deadline);
     }
 }

@@ -4,7 +4,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use pogo_test_support::by_tier;
+use pogo_test_support::{by_depth, by_tier};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -14,13 +14,15 @@ use super::{
 
 /// Collects the bytes of a state, with each time replaced by its age. That makes the number of states finite.
 struct Fingerprint {
-    now: Timestamp,
+    /// All earlier times have the same effect.
+    horizon: Timestamp,
     bytes: Vec<u8>,
 }
 
 impl Fingerprint {
     fn of(cluster: &Cluster) -> u64 {
-        let mut fingerprint = Self { now: cluster.now, bytes: Vec::with_capacity(4_096) };
+        let horizon = cluster.now.earlier_by(cluster.longest_wait());
+        let mut fingerprint = Self { horizon, bytes: Vec::with_capacity(4_096) };
         cluster.hash(&mut fingerprint);
         fingerprint.finish()
     }
@@ -32,9 +34,9 @@ impl Hasher for Fingerprint {
     }
 
     fn write_u64(&mut self, mut i: u64) {
-        // Only timestamps are this close to `START`. All that precede the longest wait have the same effect.
+        // Only timestamps are this close to `START`.
         if i.abs_diff(START.as_nanos()) < 1 << 45 {
-            i = 1 + i.saturating_sub(self.now.earlier_by(WAIT * TICK).as_nanos());
+            i = 1 + i.saturating_sub(self.horizon.as_nanos());
         }
         self.write(&i.to_le_bytes());
     }
@@ -85,8 +87,8 @@ impl Explorer {
 }
 
 /// Explores from a cluster that is this many ticks old.
-fn explore(age: u32, faults: u32) {
-    let mut cluster = Cluster::new();
+fn explore(backends: [BackendTiming; 3], age: u32, faults: u32) {
+    let mut cluster = Cluster::new(backends);
     for _ in 0..age {
         cluster.tick();
     }
@@ -97,10 +99,21 @@ fn explore(age: u32, faults: u32) {
 
 #[test]
 fn instances_never_overlap() {
-    explore(3 * WAIT, by_tier(2, 3));
+    explore([USUAL; 3], 3 * WAIT, by_tier(2, 3));
 }
 
 #[test]
 fn instances_never_overlap_in_a_new_cluster() {
-    explore(0, by_tier(1, 2));
+    explore([USUAL; 3], 0, by_tier(1, 2));
+}
+
+/// A third fault could restart both voters that know the holder's window. R17 lists that limit.
+#[test]
+fn instances_never_overlap_if_the_holder_has_a_slower_preset() {
+    explore([SLOW, USUAL, USUAL], 3 * WAIT, by_depth(1, 2));
+}
+
+#[test]
+fn instances_never_overlap_if_some_voters_have_failover() {
+    explore([FAST, SLOW, FAST], 3 * WAIT, by_tier(1, 3));
 }

@@ -2,19 +2,21 @@
 
 mod exploration;
 mod guards;
+mod mixed_timings;
 mod model;
 mod waivers;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+pub(in crate::node) use super::liveness::BackendTiming;
 use super::*;
 use crate::{
     id::{BootId, ChildId, Incarnation, Kind, MemberId, MemberName},
     membership::{DownReason, MemberInfo, MemberMetadata, MemberStatus, Role},
     node::{
-        Contact,
+        Config, Contact,
         cluster::{Members, ViewChange},
-        wire::{FailuresRecord, ViewRecord},
+        wire::{FailuresRecord, MetadataRecord, TimingRecord},
     },
     record::Version,
     spec::Exclusivity,
@@ -25,6 +27,17 @@ pub(in crate::node) const TICK: Duration = Duration::from_secs(5);
 pub(in crate::node) const WINDOW: Duration = TICK.saturating_mul(2);
 /// The takeover wait in ticks: the window and the grace period, with the allowance for drift rounded up.
 const WAIT: u32 = 4;
+pub(in crate::node) const USUAL: BackendTiming =
+    BackendTiming { ttl: None, window: WINDOW, preset_window: WINDOW, failover: None };
+/// A preset with twice the usual window.
+const SLOW: BackendTiming = BackendTiming {
+    window: WINDOW.saturating_mul(2),
+    preset_window: WINDOW.saturating_mul(2),
+    ..USUAL
+};
+/// That preset with `failover`, which gives it the usual window and no grace period.
+const FAST: BackendTiming =
+    BackendTiming { window: WINDOW, failover: Some(Duration::ZERO), ..SLOW };
 const START: Timestamp = Timestamp::from_nanos(1 << 50);
 pub(in crate::node) const TWO: NonZeroU32 = NonZeroU32::new(2).unwrap();
 const THREE: NonZeroU32 = NonZeroU32::new(3).unwrap();
@@ -35,8 +48,16 @@ pub(in crate::node) const fn boot(process: usize) -> BootId {
 
 /// Returns the identity of a process. Processes 0, 10 and 20 are successive starts of one member.
 pub(in crate::node) fn member(process: usize) -> MemberId {
-    let name = MemberName::new(["a", "b", "c", "d"][process % 10]).unwrap();
+    let name = MemberName::new(["a", "b", "c", "d", "e"][process % 10]).unwrap();
     MemberId { name, incarnation: Incarnation::new(process as u64), boot: boot(process) }
+}
+
+/// Returns the record of a member with the shortest possible `handover_timeout`.
+fn timing_record(backend: BackendTiming) -> TimingRecord {
+    let mut liveness = Liveness::default();
+    liveness.backend = backend;
+
+    liveness.timing_record(&Config { handover_timeout: Duration::ZERO, ..Config::default() })
 }
 
 fn child() -> QuorumChild {
@@ -62,6 +83,10 @@ pub(in crate::node) struct Voter {
 
 impl Voter {
     fn joining(me: usize, now: Timestamp) -> Self {
+        Self::joining_with(USUAL, me, now)
+    }
+
+    fn joining_with(backend: BackendTiming, me: usize, now: Timestamp) -> Self {
         let mut voter = Self {
             me,
             now,
@@ -74,7 +99,7 @@ impl Voter {
             must_share_failures: false,
             must_stop: false,
         };
-        voter.notify(Event::SessionBegan { ttl: None, window: WINDOW });
+        voter.notify(Event::SessionBegan(backend));
         voter.see(me, MemberStatus::Joining);
         voter.notify(Event::ChildDeclared { id: &child().id, size: TWO, grace: TICK });
         voter
@@ -156,6 +181,11 @@ impl Voter {
         self.settle();
     }
 
+    fn read_timing(&mut self, process: usize, timing: TimingRecord) {
+        let record = MetadataRecord { timing: Some(timing), ..MetadataRecord::default() };
+        self.members.set_record(boot(process), Arc::new(record));
+    }
+
     fn read_view(&mut self, by: BootId, view: ViewRecord) {
         self.members.set_view(by, Some(view));
         self.notify(Event::ViewRead(by));
@@ -176,9 +206,9 @@ impl Voter {
     }
 
     pub(in crate::node) fn remove(&mut self, process: usize, reason: DownReason) {
-        self.members.remove(boot(process));
+        let timing = self.members.remove(boot(process)).and_then(|member| member.timing());
         self.answered.remove(&boot(process));
-        self.notify(Event::MemberGone { id: &member(process), role: Role::Voter, reason });
+        self.notify(Event::MemberGone { id: &member(process), role: Role::Voter, timing, reason });
         self.settle();
     }
 

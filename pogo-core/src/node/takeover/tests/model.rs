@@ -1,14 +1,14 @@
 //! A model of three voters and one child, around the real [`Takeover`].
 //!
 //! Time advances in ticks. In each tick, a voter reads what its connected peers published in the previous one, and probes
-//! them. The eligible voter with the lowest name owns the child. Releases, leases and changes of the spec are not modelled.
+//! them. The eligible voter with the lowest name owns the child. A holder releases the child to an owner that asks for it.
+//! Leases and changes of the spec are not modelled.
 
 use std::hash::{Hash, Hasher};
 
 use super::*;
+use crate::spec::Shutdown;
 
-/// A voter that is not told of a failure removes the peer after this many ticks of silence, which is two windows.
-const SLOW_DETECTION: u32 = 4;
 const QUORUM: Requirement = Requirement::Quorum { size: TWO };
 
 /// Something that happens to the cluster. The numbers are machines.
@@ -34,7 +34,32 @@ pub(super) enum Fault {
 enum Run {
     None,
     Running,
-    Stopping { until: Timestamp },
+    /// `to` is the process that gets the child afterwards.
+    Stopping {
+        until: Timestamp,
+        to: Option<usize>,
+    },
+    Released {
+        to: usize,
+        until: Timestamp,
+    },
+}
+
+impl Run {
+    const fn report(self) -> Report {
+        match self {
+            Self::None => Report::None,
+            Self::Running | Self::Stopping { .. } => Report::Instance,
+            Self::Released { to, .. } => Report::Release { to },
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Report {
+    None,
+    Instance,
+    Release { to: usize },
 }
 
 /// The owned records of a process.
@@ -43,14 +68,19 @@ struct Published {
     status: MemberStatus,
     view: ViewRecord,
     failures: FailuresRecord,
-    holds_child: bool,
+    timing: TimingRecord,
+    report: Report,
+    wants_child: bool,
 }
 
 #[derive(Clone, Hash)]
 struct Peer {
     process: usize,
     silent_ticks: u32,
-    holds_child: bool,
+    report: Report,
+    /// When the report was read, if it is a release that this member has not used.
+    released_at: Option<Timestamp>,
+    wants_child: bool,
 }
 
 #[derive(Clone)]
@@ -59,41 +89,81 @@ struct Process {
     status: MemberStatus,
     run: Run,
     peers: [Option<Peer>; 3],
+    timing: TimingRecord,
+    /// The process that may have taken the child after a release, and until when its report may be in transit.
+    awaited: Option<(usize, Timestamp)>,
 }
 
 impl Process {
-    fn new(process: usize, now: Timestamp) -> Self {
+    fn new(backend: BackendTiming, process: usize, now: Timestamp) -> Self {
         Self {
-            voter: Voter::joining(process, now),
+            voter: Voter::joining_with(backend, process, now),
             status: MemberStatus::Joining,
             run: Run::None,
             peers: [None, None, None],
+            timing: timing_record(backend),
+            awaited: None,
         }
     }
 
+    fn backend(&self) -> BackendTiming {
+        self.voter.takeover.liveness().backend
+    }
+
+    /// Returns how long this process waits for the recipient of a release, or for its report.
+    fn release_timeout(&self) -> Duration {
+        let mode = Exclusivity::Quorum { size: TWO };
+        self.voter.takeover.liveness().outlasting_a_report(mode, Duration::ZERO)
+    }
+
     fn publish(&self) -> Published {
-        let Voter { me, members, takeover, cordons, .. } = &self.voter;
+        let Voter { me, members, takeover, cordons, child, .. } = &self.voter;
         let mut view = members.view(*cordons);
-        view.quorum.awaits_nobody = takeover.awaits_nobody();
-        let failures = members.get(boot(*me)).unwrap().failures.clone();
+        takeover.complete_view(&mut view);
+
+        let may_move = !members.is_settling()
+            && takeover.wait_before_move(child, self.voter.facts()).is_none();
         Published {
             process: *me,
             status: self.status,
             view,
-            failures,
-            holds_child: self.run != Run::None,
+            failures: members.get(boot(*me)).unwrap().failures.clone(),
+            timing: self.timing,
+            report: self.run.report(),
+            wants_child: self.owner() == Some(*me) && self.is_held_elsewhere() && may_move,
         }
     }
 
+    fn read_report(&mut self, machine: usize, report: Report) {
+        let (now, timeout) = (self.voter.now, self.release_timeout());
+        let Some(peer) = self.peers[machine].as_mut().filter(|peer| peer.report != report) else {
+            return;
+        };
+
+        self.awaited.take_if(|(process, _)| *process == peer.process);
+        if let (Report::Release { to }, Report::None) = (peer.report, report) {
+            self.awaited = Some((to, now + timeout));
+        }
+        peer.report = report;
+        peer.released_at = matches!(report, Report::Release { .. }).then_some(now);
+    }
+
     fn read(&mut self, machine: usize, records: &Published) {
-        let &Published { process, status, holds_child, .. } = records;
+        let &Published { process, status, report, wants_child, timing, .. } = records;
         if self.peers[machine].as_ref().is_some_and(|it| it.process != process) {
             self.remove(machine, DownReason::Replaced);
         }
-        self.peers[machine] = Some(Peer { process, silent_ticks: 0, holds_child });
+
+        let new =
+            Peer { process, silent_ticks: 0, report: Report::None, released_at: None, wants_child };
+        let peer = self.peers[machine].get_or_insert(new);
+        (peer.silent_ticks, peer.wants_child) = (0, wants_child);
+        self.read_report(machine, report);
+
         let voter = &mut self.voter;
         if voter.members.get(boot(process)).is_none_or(|it| it.info.status != status) {
             voter.see(process, status);
+            voter.read_timing(process, timing);
         }
         let known = voter.members.get(boot(process)).unwrap();
         let has_new_view = known.view.as_ref() != Some(&records.view);
@@ -105,16 +175,23 @@ impl Process {
         }
     }
 
+    /// A voter that is not told of a failure removes the peer after two windows of silence.
     fn miss(&mut self, machine: usize) {
+        let window = self.backend().window;
         let Some(peer) = &mut self.peers[machine] else { return };
+
         peer.silent_ticks += 1;
-        if peer.silent_ticks == SLOW_DETECTION {
+        if TICK * peer.silent_ticks == window * 2 {
             self.remove(machine, DownReason::Failed);
         }
     }
 
     fn remove(&mut self, machine: usize, reason: DownReason) {
-        let is_only_here = self.run == Run::Running && self.owns_unreported_child();
+        let has_no_report = self.peers.iter().flatten().all(|peer| peer.report == Report::None);
+        let is_only_here =
+            self.run == Run::Running && self.owner() == Some(self.voter.me) && has_no_report;
+
+        self.read_report(machine, Report::None);
         let Some(Peer { process, .. }) = self.peers[machine].take() else { return };
         if reason != DownReason::Left {
             let only_here = Vec::from_iter(is_only_here.then(child));
@@ -123,11 +200,53 @@ impl Process {
         self.voter.remove(process, reason);
     }
 
-    fn owns_unreported_child(&self) -> bool {
-        let eligible = self.voter.members.iter().filter(|it| it.is_candidate());
-        let Some(owner) = eligible.min_by_key(|it| &it.info.id.name) else { return false };
-        owner.info.id.boot == boot(self.voter.me)
-            && !self.peers.iter().flatten().any(|it| it.holds_child)
+    fn owner(&self) -> Option<usize> {
+        let eligible = self.voter.members.iter().filter(|member| member.is_candidate());
+        let owner = eligible.min_by_key(|member| &member.info.id.name)?.info.id.boot;
+
+        let peers = self.peers.iter().flatten().map(|peer| peer.process);
+        peers.chain([self.voter.me]).find(|process| boot(*process) == owner)
+    }
+
+    fn peer(&self, process: usize) -> Option<&Peer> {
+        self.peers.iter().flatten().find(|peer| peer.process == process)
+    }
+
+    fn is_held_elsewhere(&self) -> bool {
+        self.peers.iter().flatten().any(|peer| peer.report == Report::Instance)
+    }
+
+    /// Applies the guards of `decision/start_blocker.rs`.
+    fn may_start(&self) -> bool {
+        let Voter { me, now, members, takeover, child, .. } = &self.voter;
+        if self.status != MemberStatus::Active || self.is_held_elsewhere() {
+            return false;
+        }
+
+        let (facts, timeout) = (self.voter.facts(), self.release_timeout());
+        let mut is_released_here = false;
+        for peer in self.peers.iter().flatten() {
+            let (Report::Release { to }, Some(at)) = (peer.report, peer.released_at) else {
+                continue;
+            };
+            if to == *me {
+                is_released_here |= takeover.is_release_valid(child, at, timeout, facts);
+            } else if members.is_live(boot(to))
+                && !members.is_draining(boot(to))
+                && at + timeout > *now
+            {
+                return false;
+            }
+        }
+        if is_released_here {
+            return takeover.validity_obstacle(&child.id, QUORUM, facts).is_none()
+                && takeover.voters().obstacle(TWO).is_none();
+        }
+
+        let awaits_report = self.awaited.is_some_and(|(process, until)| {
+            process != *me && members.is_active(boot(process)) && until > *now
+        });
+        !awaits_report && self.owner() == Some(*me) && self.voter.obstacle().is_none()
     }
 
     fn finish_joining(&mut self) {
@@ -145,36 +264,77 @@ impl Process {
             voter.forget(voter.me);
             voter.read_view(boot(voter.me), voter.members.view(1));
         }
+
         let now = voter.now;
-        let must_stop =
-            std::mem::take(&mut voter.must_stop) || self.status == MemberStatus::Draining;
-        match self.run {
-            Run::Running if must_stop => self.run = Run::Stopping { until: now + TICK },
-            Run::Stopping { until } if until <= now => self.end_run(),
-            Run::None if self.owns_unreported_child() && self.voter.obstacle().is_none() => {
-                self.run = Run::Running;
-                self.voter.notify(Event::RunStarted(QUORUM));
+        self.awaited.take_if(|(_, until)| *until <= now);
+        let has_lost_quorum = std::mem::take(&mut voter.must_stop);
+        self.advance_run(has_lost_quorum);
+        if self.run == Run::None && self.may_start() {
+            self.run = Run::Running;
+            self.voter.notify(Event::RunStarted(QUORUM));
+            // A release is used only once.
+            self.peers.iter_mut().flatten().for_each(|peer| peer.released_at = None);
+        }
+    }
+
+    fn advance_run(&mut self, has_lost_quorum: bool) {
+        let now = self.voter.now;
+        let recipient = self.owner().and_then(|owner| self.peer(owner));
+        let is_moving = self.status == MemberStatus::Draining
+            || recipient.is_some_and(|owner| owner.wants_child);
+
+        let stop_after_loss = now + self.backend().grace_after_loss(Shutdown::Grace(TICK));
+        self.run = match self.run {
+            Run::Running if has_lost_quorum => Run::Stopping { until: stop_after_loss, to: None },
+            Run::Running if is_moving => {
+                Run::Stopping { until: now + TICK, to: recipient.map(|owner| owner.process) }
             }
-            Run::None | Run::Running | Run::Stopping { .. } => {}
+            Run::Stopping { until, to } if has_lost_quorum => {
+                Run::Stopping { until: until.min(stop_after_loss), to }
+            }
+            Run::Released { to, until }
+                if until <= now
+                    || self.peer(to).is_none_or(|peer| peer.report == Report::Instance) =>
+            {
+                Run::None
+            }
+            run @ (Run::None | Run::Running | Run::Stopping { .. } | Run::Released { .. }) => run,
+        };
+
+        if let Run::Stopping { until, to } = self.run
+            && until <= now
+        {
+            self.end_run();
+            // The timeout begins when the peers can read the release.
+            let until = now + TICK + self.release_timeout();
+            self.run = to.map_or(Run::None, |to| Run::Released { to, until });
         }
     }
 
     fn end_run(&mut self) {
         self.run = Run::None;
         self.voter.notify(Event::RunEnded(QUORUM));
+
+        // The author of a used release may have taken the child back.
+        let used = Report::Release { to: self.voter.me };
+        if let Some(author) = self.peers.iter().flatten().find(|peer| peer.report == used) {
+            self.awaited = Some((author.process, self.voter.now + self.release_timeout()));
+        }
     }
 }
 
 impl Hash for Process {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Voter { members, takeover, answered, .. } = &self.voter;
-        (self.run, &self.peers, takeover, answered).hash(state);
+        (self.run, self.awaited, &self.peers, takeover, answered).hash(state);
         (members.have_agreed(), members.have_voters_agreed(), members.is_settling()).hash(state);
         for it in members.iter() {
             (it.info.status as u8, &it.failures.missing, &it.failures.forgotten).hash(state);
             let view = it.view.as_ref();
-            view.map(|it| (it.digest, it.cordons, &it.inactive, it.quorum.awaits_nobody))
-                .hash(state);
+            view.map(|it| {
+                (it.digest, it.cordons, &it.inactive, it.quorum.awaits_nobody, it.quorum.losses)
+            })
+            .hash(state);
         }
     }
 }
@@ -182,6 +342,7 @@ impl Hash for Process {
 #[derive(Clone, Hash)]
 pub(super) struct Cluster {
     pub(super) now: Timestamp,
+    backends: [BackendTiming; 3],
     machines: [Option<Process>; 3],
     restarts: [usize; 3],
     /// Whether each link is cut. See [`link`].
@@ -200,13 +361,26 @@ const fn others(machine: usize) -> [usize; 2] {
 
 impl Cluster {
     /// Returns three voters that have not met yet.
-    pub(super) fn new() -> Self {
-        let machines = [0, 1, 2].map(|it| Some(Process::new(it, START)));
-        Self { now: START, machines, restarts: [0; 3], is_cut: [false; 3], forgotten: None }
+    pub(super) fn new(backends: [BackendTiming; 3]) -> Self {
+        let machines = [0, 1, 2].map(|it| Some(Process::new(backends[it], it, START)));
+        Self {
+            now: START,
+            backends,
+            machines,
+            restarts: [0; 3],
+            is_cut: [false; 3],
+            forgotten: None,
+        }
+    }
+
+    /// Returns a time that exceeds every takeover wait.
+    pub(super) fn longest_wait(&self) -> Duration {
+        let windows = self.backends.iter().map(|backend| backend.preset_window);
+        windows.max().unwrap() + 2 * TICK
     }
 
     pub(super) fn instances(&self) -> usize {
-        self.machines.iter().flatten().filter(|it| it.run != Run::None).count()
+        self.machines.iter().flatten().filter(|it| it.run.report() == Report::Instance).count()
     }
 
     /// Returns whether two voters are connected, and the third process reaches both of them or neither.
@@ -290,7 +464,11 @@ impl Cluster {
             Fault::Crash(machine) => self.end_process(machine, DownReason::Failed),
             Fault::Restart(machine) => {
                 self.restarts[machine] += 1;
-                let mut process = Process::new(10 * self.restarts[machine] + machine, self.now);
+                let mut process = Process::new(
+                    self.backends[machine],
+                    10 * self.restarts[machine] + machine,
+                    self.now,
+                );
                 if let Some(forgotten) = self.forgotten.filter(|it| *it != machine) {
                     process.voter.forget(forgotten);
                 }

@@ -25,7 +25,7 @@ fn finished_wait_survives_a_change_of_peers() {
     voter.agree();
     voter.pass(1, &[1, 3]);
     // With four voters, a takeover needs the new view too.
-    assert_eq!(voter.takeover.wait_before_move(&child(), voter.now), None);
+    assert_eq!(voter.takeover.wait_before_move(&child(), voter.facts()), None);
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) fn fence() -> (Arc<ManualClock>, Fence) {
     renew(&manual_clock, at(0));
     let presence = Arc::<ManualClock>::clone(&manual_clock);
     let clock = Arc::<ManualClock>::clone(&manual_clock);
-    (manual_clock, Fence::new(Some(presence), clock, TTL))
+    (manual_clock, Fence::new(Some(presence), None, clock, TTL))
 }
 
 fn renew(manual_clock: &ManualClock, sent: Timestamp) {

@@ -14,7 +14,7 @@ pub(super) use self::{
     loading::{Loading, Loss},
     merging::{AfterUsage, Merging},
     undoing::{StoreFailure, Undoing},
-    writing::{AfterFailure, Failure, Writing},
+    writing::{AfterFailure, Failure, QuorumDeadline, Writing},
 };
 
 /// The machines share one allocation, which a stateless child never makes.

@@ -23,7 +23,15 @@ pub(in crate::node::child) struct Writing {
     /// Whether another instance has stored newer state.
     is_outdated: bool,
     /// When a successor may start, if the run of a quorum child has been asked to stop.
-    quorum_deadline: Option<Timestamp>,
+    quorum_deadline: Option<QuorumDeadline>,
+}
+
+/// When a successor may start, as it was known when a run was asked to stop.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node::child) struct QuorumDeadline {
+    pub(in crate::node::child) at: Timestamp,
+    /// How many times the member had gained a quorum by then.
+    pub(in crate::node::child) gains: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -95,7 +103,7 @@ impl Writing {
         self.is_outdated
     }
 
-    pub(in crate::node::child) const fn quorum_deadline(&self) -> Option<Timestamp> {
+    pub(in crate::node::child) const fn quorum_deadline(&self) -> Option<QuorumDeadline> {
         self.quorum_deadline
     }
 
@@ -144,7 +152,7 @@ impl Writing {
     }
 
     /// Records when a successor may start.
-    pub(in crate::node::child) const fn set_quorum_deadline(&mut self, deadline: Timestamp) {
+    pub(in crate::node::child) const fn set_quorum_deadline(&mut self, deadline: QuorumDeadline) {
         self.quorum_deadline = Some(deadline);
     }
 
