@@ -21,7 +21,7 @@ const MEMBERS: usize = 3;
 const RESULTS: [&str; 7] =
     ["read", "missing", "created", "changed", "deleted", "rejected", "repeated"];
 
-fn seeds() -> Range<u64> {
+pub(crate) fn seeds() -> Range<u64> {
     let Ok(text) = env::var("POGO_FAULT_SEEDS") else {
         return first_seed()..first_seed() + by_tier(1, 2);
     };

@@ -14,6 +14,8 @@ mod control;
 #[cfg(test)]
 mod expulsion;
 #[cfg(test)]
+mod failover;
+#[cfg(test)]
 mod fault;
 #[cfg(test)]
 mod linearizability;

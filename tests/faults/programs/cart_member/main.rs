@@ -1,12 +1,14 @@
 //! A member process that hosts carts and calls them for a test.
 //!
-//! Usage: `cart_member URL [--client] [--sharded] [--effects] [--singleton | --strict]`
+//! Usage: `cart_member URL [--client] [--sharded] [--effects] [--jobs] [--singleton | --strict]`
 
 #[cfg(target_os = "linux")]
 mod cart;
 #[cfg(target_os = "linux")]
 #[path = "../control.rs"]
 mod control;
+#[cfg(target_os = "linux")]
+mod jobs;
 #[cfg(target_os = "linux")]
 mod requests;
 #[cfg(target_os = "linux")]
@@ -26,12 +28,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(async {
-        let mut builder = Supervisor::builder("shop").backend(url);
+        let mut builder = Supervisor::builder("shop").backend(&url);
         for flag in std::env::args().skip(2) {
             builder = match flag.as_str() {
                 "--sharded" | "--effects" => builder,
                 // The test starts this child itself.
                 "--offer-singleton" => builder.kind(singleton::Singleton),
+                "--jobs" => {
+                    let name = url.split(['?', '&']).find_map(|part| part.strip_prefix("name="));
+                    jobs::add(builder, name.ok_or("give a name in the URL")?)?
+                }
                 "--client" => builder.client(),
                 "--singleton" => {
                     builder.kind(singleton::Singleton).declare("singleton", [singleton::spec()?])

@@ -32,7 +32,7 @@ impl Backend {
             Self::Redis => format!("redis://{server}/shop?{calls}&accept_best_effort_claims=yes"),
             Self::Postgres => {
                 // Most faults last for one lease, so the default tier uses that of the other stores.
-                let ttl = by_tier("&ttl=5s", "");
+                let ttl = if settings.parameters.is_empty() { by_tier("&ttl=5s", "") } else { "" };
                 format!(
                     "postgres://postgres@{server},{server}:5433/postgres?{calls}&lossless=yes{ttl}"
                 )
@@ -48,6 +48,7 @@ impl Backend {
             Role::NonVoter => parts.push(format!("name={name}-{}&voter=no", now().as_millis())),
             Role::Client => {}
         }
+        parts.extend((!settings.parameters.is_empty()).then(|| settings.parameters.to_owned()));
         parts.join("&")
     }
 

@@ -18,6 +18,7 @@ use std::{
 };
 
 use pogo_test_support::{lan::Lan, namespace::kill_with_parent, wait::blocking::eventually};
+use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -50,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) quorum: Option<u32>,
     /// The URL's parameters for calls. They apply only to stores.
     pub(crate) calls: &'static str,
+    /// Further parameters of the URL.
+    pub(crate) parameters: &'static str,
     /// The program's arguments after the URL.
     pub(crate) flags: &'static [&'static str],
     /// Follows `m0`, `m1` and so on in the member's name.
@@ -60,6 +63,7 @@ impl Settings {
     pub(crate) const VOTER: Self = Self {
         role: Role::Voter,
         quorum: Some(2),
+        parameters: "",
         flags: &[],
         name_suffix: "",
         calls: "calls=auto",
@@ -210,6 +214,18 @@ impl Cluster {
         eventually("the store listens", WITHIN, || {
             self.lan.machine(0).inside(move || TcpStream::connect((address, port)).map(drop))
         });
+    }
+
+    /// Blocks until the store has stalled for as long as a default lease tolerates.
+    pub(crate) fn stall_store(&self) {
+        if self.backend == Backend::Postgres {
+            self.sql("BEGIN; LOCK pogo.leases; SELECT pg_sleep(6); COMMIT").unwrap();
+        }
+
+        let Some(server) = self.server.as_ref().map(Pid::from_child) else { return };
+        kill_process(server, Signal::STOP).expect("failed to send signal");
+        thread::sleep(Duration::from_millis(1_500));
+        kill_process(server, Signal::CONT).expect("failed to send signal");
     }
 
     /// Deletes the data directory of a voter that has exited.
