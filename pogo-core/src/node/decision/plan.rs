@@ -526,8 +526,11 @@ fn plan_absent(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> St
 
 fn wait_for(blocker: StartBlocker) -> Step {
     match blocker.deadline() {
-        Some(deadline) => Step::WaitUntil(deadline),
-        None => Step::Blocked(blocker),
+        // A waiver can end a takeover wait before its deadline.
+        Some(deadline) if !matches!(blocker, StartBlocker::Takeover(_)) => {
+            Step::WaitUntil(deadline)
+        }
+        Some(_) | None => Step::Blocked(blocker),
     }
 }
 

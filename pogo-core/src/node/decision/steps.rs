@@ -136,13 +136,15 @@ impl Node {
         }
     }
 
-    /// Parks a blocked child. If its claim is held elsewhere, also sets a timer in case the feed
-    /// misses `ClaimFree`.
+    /// Parks a blocked child, and sets a timer if the blocker expires. A claim that is held elsewhere also gets a timer, in
+    /// case the feed misses `ClaimFree`.
     fn park(&mut self, id: &ChildId, blocker: &StartBlocker) {
         self.children.block(id);
 
         let has_timer = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
-        if !has_timer && matches!(blocker, StartBlocker::ClaimHeld { .. }) {
+        if let Some(deadline) = blocker.deadline() {
+            self.with_child(id, |view| view.wait_until(Some(deadline)));
+        } else if !has_timer && matches!(blocker, StartBlocker::ClaimHeld { .. }) {
             let at = self.now.mono + self.config.sync_interval;
             self.with_child(id, |view| view.wait_until(Some(at)));
         }
