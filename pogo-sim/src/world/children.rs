@@ -141,6 +141,23 @@ impl World {
         }
     }
 
+    /// Aborts a stopping instance after `grace`, unless it has ended by then. One that blocks its thread cannot be aborted.
+    pub(super) fn shorten_stop(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        run: RunId,
+        grace: Duration,
+    ) {
+        let Some((process, up)) = self.process(host) else { return };
+        let Some(found) = up.runs.get(&(child.clone(), run)) else { return };
+
+        if !matches!(found.plan.stop, Stop::Blocks(_)) {
+            let aborted = SimEvent::Child(process, child, run, ChildStep::Aborted);
+            self.queue.add(self.now + grace, aborted);
+        }
+    }
+
     /// Schedules the exit of every instance that is blocking its thread indefinitely.
     pub(super) fn unblock_all(&mut self) {
         self.is_healing = true;

@@ -338,6 +338,7 @@ impl World {
             Output::StopChild { child, run, reason, shutdown } => {
                 self.stop_child(name, child, run, &reason, shutdown);
             }
+            Output::ShortenStop { child, run, grace } => self.shorten_stop(name, child, run, grace),
             Output::Absorb { child, run, state } => self.absorb(name, child, run, &state),
             Output::Kept { child, run, number, refusal: None } => {
                 self.kept(name, child, run, number);

@@ -150,6 +150,15 @@ pub enum Output {
         /// The due time.
         at: WallTime,
     },
+    /// Abort a run that is already stopping after `grace`, unless its deadline is earlier. Its member has lost its quorum.
+    ShortenStop {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The time that remains.
+        grace: std::time::Duration,
+    },
 }
 
 /// The parameters of a new run.

@@ -75,7 +75,7 @@ fn planned_stop_keeps_its_grace_period_and_its_last_checkpoint() {
 fn break_in_the_quorum_shortens_a_planned_stop_for_good() {
     let mut solo = replacing();
     solo.hear_for(WINDOW * 2, &[]);
-    assert_eq!((solo.stopped.len(), solo.shutdown), (2, LIMIT));
+    assert_eq!((solo.stopped.len(), solo.shutdown), (1, LIMIT));
 
     solo.hear_for(WINDOW, &["b", "c"]);
     solo.keeps("x", 1, b"late");

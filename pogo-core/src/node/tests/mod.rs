@@ -298,6 +298,7 @@ impl TestNode {
                     self.stopped.push((child, run, reason));
                     self.shutdown = Some(shutdown);
                 }
+                Output::ShortenStop { grace, .. } => self.shutdown = Some(Shutdown::Grace(grace)),
                 Output::Kept { number, refusal, .. } => {
                     self.checkpoint_results.push((number, refusal));
                 }

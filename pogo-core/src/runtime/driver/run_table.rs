@@ -268,6 +268,9 @@ impl RunTable {
             Output::StopChild { run, reason, shutdown, .. } => {
                 self.stop(now, run, reason, shutdown);
             }
+            Output::ShortenStop { run, grace, .. } => {
+                self.stop(now, run, StopReason::OwnershipLost, Shutdown::Grace(grace));
+            }
             Output::Absorb { run, state, .. } => self.absorb(run, state),
             Output::Kept { run, number, refusal, .. } => {
                 self.checkpoint_answered(run, number, refusal);

@@ -9,8 +9,9 @@ use super::{
 use crate::{
     id::RunId,
     node::{
-        Event, Output, StopDelay, StopReason,
+        Event, Output, StopDelay,
         child::{Child, ChildView, DrainNote, Effect, Move, state, stop},
+        takeover::grace,
         wire::Suspension,
     },
     spec::{Restart, Shutdown},
@@ -58,8 +59,7 @@ pub(in crate::node) fn shorten_stop(view: &mut ChildView<'_>) {
 
     let shutdown = view.member.last_grace(&local.spec);
     if cause != StopCause::OwnershipLost && shutdown != local.spec.shutdown {
-        let reason = StopReason::OwnershipLost;
-        view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });
+        view.emit(Output::ShortenStop { child: view.id.clone(), run, grace: grace(shutdown) });
     }
 }
 
