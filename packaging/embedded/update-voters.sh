@@ -4,12 +4,26 @@
 #
 # POGO_HTTP and POGO_HTTP_TOKEN must let `pogo wait` reach the service.
 set -euo pipefail
-voters=statefulset/${1:-tenants-voters}
+name=${1:-tenants-voters}
+voters=statefulset/$name
+limit=${TIMEOUT:-5m}
 replicas=$(kubectl get "$voters" --output 'jsonpath={.spec.replicas}')
 
 # Kubernetes updates only the pods whose ordinal is at least $1.
 set_partition() {
     kubectl patch "$voters" --patch "{\"spec\": {\"updateStrategy\": {\"rollingUpdate\": {\"partition\": $1}}}}"
+}
+
+# Waits until the voter with the ordinal $1 has the new template, and all voters are ready.
+await_voter() {
+    local revision
+    kubectl rollout status "$voters" --timeout "$limit"
+
+    # That command only counts updated pods. After an undo, voters with lower ordinals satisfy it before this one is replaced.
+    revision=$(kubectl get "$voters" --output 'jsonpath={.status.updateRevision}')
+    kubectl wait pod --for delete --timeout "$limit" \
+        --selector "statefulset.kubernetes.io/pod-name=$name-$1,controller-revision-hash!=$revision"
+    kubectl rollout status "$voters" --timeout "$limit"
 }
 
 # If the update stops early, Kubernetes then recreates any deleted voter with the previous template.
@@ -18,6 +32,6 @@ trap 'set_partition "$replicas"' EXIT
 for ((ordinal = replicas - 1; ordinal >= 0; ordinal--)); do
     pogo wait
     set_partition "$ordinal"
-    kubectl rollout status "$voters" --timeout "${TIMEOUT:-5m}"
+    await_voter "$ordinal"
 done
 pogo wait

@@ -40,3 +40,6 @@ mod runtime_layers;
 mod scale;
 #[cfg(test)]
 mod strict;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod update_voters;
