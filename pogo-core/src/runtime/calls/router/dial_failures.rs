@@ -51,7 +51,7 @@ impl DialFailures {
         })
     }
 
-    /// Records a failed attempt, unless the member has gone since it began.
+    /// Records a failed attempt.
     pub(super) fn fail(&self, member: &MemberName, reason: String) {
         if let Some(attempts) = lock(&self.members).get_mut(member) {
             let is_lasting = attempts.began.elapsed() >= LASTING_AFTER;

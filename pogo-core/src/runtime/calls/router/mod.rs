@@ -92,11 +92,10 @@ impl Router {
 
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
     pub(in crate::runtime) fn observe(&self, event: &Event) {
-        let (member, has_failed) = if let Event::MemberGone { member, reason } = event {
+        if let Event::MemberGone { member, reason } = event {
             let has_failed = *reason != DownReason::Left;
             self.processes().remove(member, has_failed);
-            self.pool.failures.clear(&member.name);
-            (member, has_failed)
+            self.pool.on_member_gone(member, has_failed);
         } else if let Event::Member(member) = event {
             if member.is_me && member.status == MemberStatus::Draining {
                 self.is_leaving.store(true, Ordering::Relaxed);
@@ -105,17 +104,13 @@ impl Router {
                 self.local_runs.process.get_or_init(|| member.id.boot);
             }
             self.processes().add(&member.id, member.role);
-            (&member.id, false)
+            self.pool.on_member_listed(&member.id);
         } else if let Event::Health { health } = event {
             *lock(&self.degradation) = match health {
                 Health::Healthy => None,
                 Health::Degraded { reason } => Some(reason.clone()),
             };
-            return;
-        } else {
-            return;
-        };
-        self.pool.set_failed(&member.name, has_failed);
+        }
     }
 
     pub(in crate::runtime) fn processes(&self) -> MutexGuard<'_, Processes> {

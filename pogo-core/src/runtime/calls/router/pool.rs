@@ -1,8 +1,11 @@
 //! The pool of a member's outbound connections, with at most one to each other member.
+//!
+//! A slot belongs to the process that the view lists under a name. It leaves the pool together with that process, so a
+//! successor with the same name inherits neither its connection nor its failed attempts.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -10,7 +13,7 @@ use tokio::{runtime::Handle, time::Instant};
 
 use super::{dial_failures::DialFailures, lock};
 use crate::{
-    id::MemberName,
+    id::{BootId, MemberId, MemberName},
     membership::MembershipError,
     runtime::{
         calls::{directory::Directory, outbound::Outbound},
@@ -26,17 +29,29 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Pool {
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
+    /// The slots of failed processes, for as long as calls wait for their responses.
+    failed: Mutex<Vec<(MemberId, Weak<Slot>)>>,
     pub(super) failures: Arc<DialFailures>,
     /// The runtime that performs connection I/O.
     runtime: Handle,
 }
 
-/// The connection pool's entry for one member.
+/// The connection pool's entry for one process.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     state: Mutex<State>,
-    /// True from the time the member is declared failed until its name joins again.
-    has_failed: fifo_watch::Sender<bool>,
+    fate: fifo_watch::Sender<Fate>,
+}
+
+/// What the view has shown about the process of a slot. It only moves forward.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fate {
+    #[default]
+    Listed,
+    Left,
+    Failed,
+    /// The process has failed, and another one has taken its name.
+    Replaced,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +78,12 @@ pub(super) enum ConnectError {
 
 impl Pool {
     pub(super) fn new(runtime: Handle) -> Self {
-        Self { connections: Mutex::default(), failures: Arc::default(), runtime }
+        Self {
+            connections: Mutex::default(),
+            failed: Mutex::default(),
+            failures: Arc::default(),
+            runtime,
+        }
     }
 
     /// Returns the entry for `member`, creating it if necessary.
@@ -71,11 +91,33 @@ impl Pool {
         Arc::clone(lock(&self.connections).entry(member.clone()).or_default())
     }
 
-    /// Records that `member` has been declared failed, or that it no longer is.
-    pub(super) fn set_failed(&self, member: &MemberName, has_failed: bool) {
-        if let Some(slot) = lock(&self.connections).get(member) {
-            slot.has_failed
-                .send_if_modified(|old| std::mem::replace(old, has_failed) != has_failed);
+    /// Removes the slot of a member that is gone. Its connection closes once no call waits for a response on it.
+    pub(super) fn on_member_gone(&self, member: &MemberId, has_failed: bool) {
+        let mut connections = lock(&self.connections);
+        // The view can briefly list two processes under one name.
+        let connected_to = connections.get(&member.name).and_then(|slot| slot.process());
+        if connected_to.is_some_and(|process| process != member.boot) {
+            return;
+        }
+
+        if let Some(slot) = connections.remove(&member.name) {
+            slot.advance(if has_failed { Fate::Failed } else { Fate::Left });
+            if has_failed {
+                let mut failed = lock(&self.failed);
+                failed.retain(|(_, slot)| slot.strong_count() > 0);
+                failed.push((member.clone(), Arc::downgrade(&slot)));
+            }
+        }
+        self.failures.clear(&member.name);
+    }
+
+    /// Marks the failed processes whose name `member` has taken.
+    pub(super) fn on_member_listed(&self, member: &MemberId) {
+        for (former, slot) in lock(&self.failed).iter() {
+            let is_replaced = former.name == member.name && former.boot != member.boot;
+            if is_replaced && let Some(slot) = slot.upgrade() {
+                slot.advance(Fate::Replaced);
+            }
         }
     }
 
@@ -112,6 +154,9 @@ impl Pool {
         directory: &dyn Directory,
     ) -> Result<Opened, fifo_watch::Receiver<Option<Opened>>> {
         let mut state = lock(&slot.state);
+        if slot.fate() != Fate::Listed {
+            return Ok(Err(ConnectError::UnknownMember));
+        }
         match &*state {
             State::Open(connection) if !connection.is_over() => {
                 return Ok(Ok(Arc::clone(connection)));
@@ -127,15 +172,15 @@ impl Pool {
         let sender = fifo_watch::Sender::new(None);
         let opening = sender.subscribe();
         *state = State::Opening(opening.clone());
+        self.failures.begin(member);
         drop(state);
-        // Remove unused entries, such as those of members that have left.
+        // Remove unused entries.
         lock(&self.connections).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
         let slot = Arc::clone(slot);
         let runtime = self.runtime.clone();
         let connect = directory.connect(member);
         let member = member.clone();
         let failures = Arc::clone(&self.failures);
-        failures.begin(&member);
 
         self.runtime.spawn(async move {
             let opened = match connect.await {
@@ -143,18 +188,21 @@ impl Pool {
                 Ok(None) => Err(ConnectError::UnknownMember),
                 Ok(Some(connect)) => connect.await.map_err(ConnectError::Error),
             };
-            if let Err(ConnectError::Error(error)) = &opened {
-                failures.fail(&member, error.to_string());
-            } else {
-                failures.clear(&member);
-            }
-
             let opened = opened.map(|stream| Arc::new(Outbound::new(stream, &runtime)));
-            *lock(&slot.state) = match &opened {
+
+            let mut state = lock(&slot.state);
+            match &opened {
+                // The failures under this name are now those of a successor.
+                _ if slot.fate() != Fate::Listed => {}
+                Err(ConnectError::Error(error)) => failures.fail(&member, error.to_string()),
+                _ => failures.clear(&member),
+            }
+            *state = match &opened {
                 Ok(connection) => State::Open(Arc::clone(connection)),
                 Err(ConnectError::UnknownMember) => State::Closed,
                 Err(why) => State::Failed(Instant::now(), why.clone()),
             };
+            drop(state);
             sender.send(Some(opened));
         });
         Err(opening)
@@ -162,29 +210,29 @@ impl Pool {
 }
 
 impl Slot {
-    /// Starts watching for the failure of this slot's member.
-    pub(super) fn watch_failure(&self) -> Failure {
-        Failure(self.has_failed.subscribe())
+    pub(super) fn fate(&self) -> Fate {
+        *self.fate.borrow()
+    }
+
+    /// Waits until the process has reached `fate` or a later one.
+    pub(super) async fn reaches(&self, fate: Fate) {
+        // This slot holds the sender, so the channel cannot close.
+        let _reached = self.fate.subscribe().wait_for(|current| *current >= fate).await;
+    }
+
+    fn advance(&self, fate: Fate) {
+        // The lock orders this change with the start and the result of an attempt to connect.
+        let _state = lock(&self.state);
+        self.fate.send(fate);
+    }
+
+    /// Returns the process at the other end of the connection, if it has named itself.
+    fn process(&self) -> Option<BootId> {
+        let State::Open(connection) = &*lock(&self.state) else { return None };
+        connection.process().filter(|_| !connection.is_over())
     }
 
     fn is_open(&self) -> bool {
         matches!(&*lock(&self.state), State::Open(connection) if !connection.is_over())
-    }
-}
-
-/// Detects whether the target member is declared failed at any time during one attempt.
-pub(super) struct Failure(fifo_watch::Receiver<bool>);
-
-impl Failure {
-    pub(super) fn has_occurred(&self) -> bool {
-        let has_failed = self.0.borrow();
-        *has_failed || has_failed.has_changed()
-    }
-
-    pub(super) async fn wait(&self) {
-        if !self.has_occurred() {
-            // The attempt holds the sender, so the channel cannot close.
-            let _changed = self.0.clone().changed().await;
-        }
     }
 }

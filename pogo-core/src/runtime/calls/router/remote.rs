@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{
     Router,
     attempt::{AttemptError, decode_response, rejection},
-    pool::{ConnectError, Slot},
+    pool::{ConnectError, Fate, Slot},
     progress::Progress,
 };
 use crate::{
@@ -47,12 +47,12 @@ impl Router {
         let is_degraded = self.is_degraded();
         let member = holder(id, kind, status.borrow().as_ref(), is_degraded)?;
         let slot = self.pool.slot(&member);
-        let failure = slot.watch_failure();
         let connection = tokio::select! {
             biased;
             connection = self.connection(id, &slot, &member, progress) => connection?.ok_or(AttemptError::Retry)?,
             // Connecting to a member that has left can take longer than the caller waits.
-            () = runs_elsewhere(status.clone(), &member) => return Err(AttemptError::Retry),
+            () = slot.reaches(Fate::Left) => return Err(AttemptError::Retry),
+            () = until(status.clone(), |child| is_elsewhere(child, &member)) => return Err(AttemptError::Retry),
         };
         let request = encode(id, call)?;
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
@@ -64,16 +64,10 @@ impl Router {
             replies: E::REPLIES,
         };
         progress.set_may_be_delivered(true);
-        // A move alone is no reason to give up. News of the move can overtake the response, and only the
-        // response says whether the old instance read the request.
-        let failed_over = async {
-            failure.wait().await;
-            runs_elsewhere(status.clone(), &member).await;
-        };
         let answer = tokio::select! {
             biased;
             answer = connection.send(header, &request) => answer,
-            () = failed_over => Err(SendError::ClosedAfterSend),
+            () = failed_over(&slot, &status, &member) => Err(SendError::ClosedAfterSend),
         };
         let answer = match answer {
             Ok(answer) => answer,
@@ -95,8 +89,9 @@ impl Router {
         }
         let replied = decode_response(id, call, answer)?;
         // After a failover the successor may lack the state that this reply is based on.
-        let is_replaced = failure.has_occurred()
-            && (self.local_runs.run(id).is_some()
+        let is_replaced = slot.fate() >= Fate::Failed
+            && (slot.fate() == Fate::Replaced
+                || self.local_runs.run(id).is_some()
                 || is_elsewhere(status.borrow().as_ref(), &member));
         if is_replaced { Err(AttemptError::lost(id)) } else { Ok(replied) }
     }
@@ -198,9 +193,31 @@ fn is_elsewhere(child: Option<&ChildInfo>, member: &MemberName) -> bool {
     owner.is_some_and(|owner| owner != member)
 }
 
-/// Waits until the child is listed on a member other than `member`.
-async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
-    if status.wait_for(|child| is_elsewhere(child.as_ref(), member)).await.is_err() {
+/// Waits until the process of `slot` has failed, and the child no longer depends on it.
+///
+/// A move alone is no reason to give up. News of the move can overtake the response, and only the response says whether
+/// the old instance read the request. A failure alone is no reason either, because it may be a false alarm.
+async fn failed_over(slot: &Slot, status: &ChildStatus, member: &MemberName) {
+    slot.reaches(Fate::Failed).await;
+
+    // An idle child runs elsewhere only after a further call.
+    let is_released = |child: Option<&ChildInfo>| {
+        is_elsewhere(child, member) || child.is_some_and(|child| child.status == Status::Idle)
+    };
+    // Boxed, to keep the future of a call small.
+    Box::pin(async {
+        tokio::select! {
+            biased;
+            () = slot.reaches(Fate::Replaced) => {}
+            () = until(status.clone(), is_released) => {}
+        }
+    })
+    .await;
+}
+
+/// Waits until the child's status meets a condition.
+async fn until(mut status: ChildStatus, is_met: impl Fn(Option<&ChildInfo>) -> bool) {
+    if status.wait_for(|child| is_met(child.as_ref())).await.is_err() {
         // The supervisor has stopped, so the status will not change again.
         std::future::pending::<()>().await;
     }

@@ -14,7 +14,7 @@ use tokio::{
 use crate::{
     id::{BootId, ChildId, Incarnation, MemberId, MemberName, RunId},
     membership::{DownReason, Incoming, Stream},
-    node::{ChildInfo, Event, StartChild, StopReason},
+    node::{ChildInfo, Event, StartChild, Status, StopReason},
     runtime::{
         calls::error::CallError,
         child::{
@@ -32,6 +32,8 @@ use crate::{
 };
 
 const RUN: RunId = RunId::new(1);
+/// Far less than any timeout of a connection.
+const AT_ONCE: Duration = Duration::from_millis(100);
 
 /// Replies with the name of its member.
 struct Locator;
@@ -57,7 +59,7 @@ impl Callable for Locator {
 #[derive(Debug)]
 struct View {
     child: watch::Receiver<Option<ChildInfo>>,
-    old: mpsc::Sender<Incoming>,
+    old: watch::Receiver<mpsc::Sender<Incoming>>,
     new: mpsc::Sender<Incoming>,
 }
 
@@ -68,7 +70,8 @@ impl ClusterView for View {
 
     fn open(&self, to: &MemberName) -> PendingStream {
         let (ours, theirs) = duplex(1024);
-        let member = if to.as_str() == "old" { &self.old } else { &self.new };
+        let member =
+            if to.as_str() == "old" { self.old.borrow().clone() } else { self.new.clone() };
         drop(member.try_send(Box::new(|| Ok(Box::new(theirs) as Stream))));
         Box::pin(async { Ok(Box::new(ours) as Stream) })
     }
@@ -79,11 +82,20 @@ struct Move {
     caller: Asker,
     child: watch::Sender<Option<ChildInfo>>,
     old: ChildRunner,
+    to_old: watch::Sender<mpsc::Sender<Incoming>>,
     _new: ChildRunner,
 }
 
 fn spec() -> ChildSpec {
     ChildSpec::new::<Locator>("x", &()).unwrap()
+}
+
+fn old_process(process: u128) -> MemberId {
+    MemberId {
+        name: MemberName::new("old").unwrap(),
+        incarnation: Incarnation::new(1),
+        boot: BootId::from_random(process),
+    }
 }
 
 fn running_on(member: &str) -> ChildInfo {
@@ -111,9 +123,10 @@ impl Move {
         let (old, to_old) = member("old");
         let (new, to_new) = member("new");
         let child = watch::Sender::new(Some(running_on("old")));
-        let view = View { child: child.subscribe(), old: to_old, new: to_new };
+        let to_old = watch::Sender::new(to_old);
+        let view = View { child: child.subscribe(), old: to_old.subscribe(), new: to_new };
         let caller = ChildRunner::new(ChildKinds::default(), Handle::current()).asker(view);
-        Self { caller, child, old, _new: new }
+        Self { caller, child, old, to_old, _new: new }
     }
 
     fn call(&self) -> impl Future<Output = Result<String, CallError>> + use<> {
@@ -134,12 +147,25 @@ impl Move {
     }
 
     fn announce_gone(&self, reason: DownReason) {
-        let member = MemberId {
-            name: MemberName::new("old").unwrap(),
-            incarnation: Incarnation::new(1),
-            boot: BootId::from_random(1),
-        };
-        self.caller.observe(&Event::MemberGone { member, reason });
+        self.caller.observe(&Event::MemberGone { member: old_process(1), reason });
+    }
+
+    /// Lists a process under the name `old`. The original one has the number 1.
+    fn announce_join(&self, process: u128) {
+        let view = json!({
+            "id": old_process(process), "status": "active", "cordoned": false, "weight": 1,
+            "labels": {}, "kinds": [], "version": "1", "is_me": false,
+        });
+        self.caller.observe(&Event::Member(serde_json::from_value(view).unwrap()));
+    }
+
+    /// Starts another process under the name `old`. The connections to the original one stay open.
+    fn replace_old(&self) -> ChildRunner {
+        let (successor, streams) = member("old");
+        self.to_old.send_replace(streams);
+        self.announce_gone(DownReason::Failed);
+        self.announce_join(2);
+        successor
     }
 
     fn stop_old(&mut self) {
@@ -197,7 +223,7 @@ async fn call_to_a_failed_member_is_lost_once_the_child_runs_elsewhere() {
         assert_pending(&mut call).await;
         if replies_late {
             test.old.set_paused(false);
-            // Responses arrive in order, so the first one is here after this.
+            // The child answers in order, so the first response is here after this.
             assert_eq!(test.call().await.unwrap(), "old");
         }
         test.announce_move();
@@ -223,14 +249,63 @@ async fn leaving_member_answers_calls_in_flight_before_it_disconnects() {
 
 #[tokio::test(start_paused = true)]
 async fn call_is_not_sent_over_a_connection_that_was_never_accepted() {
-    let mut test = Move::new();
+    let test = Move::new();
     let (to_old, backlog) = mpsc::channel(8);
-    let (_new, to_new) = member("new");
-    let view = View { child: test.child.subscribe(), old: to_old, new: to_new };
-    test.caller = ChildRunner::new(ChildKinds::default(), Handle::current()).asker(view);
+    test.to_old.send_replace(to_old);
     let mut call = test.queued_call().await;
     drop(backlog);
     assert_pending(&mut call).await;
     test.announce_move();
     assert_eq!(call.await.unwrap(), "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_reaches_the_process_that_has_taken_the_name() {
+    let test = Move::new();
+    test.call().await.unwrap();
+    test.old.set_paused(true);
+
+    let _successor = test.replace_old();
+    timeout(AT_ONCE, test.call()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsent_call_stops_waiting_for_a_process_that_is_gone() {
+    let test = Move::new();
+    let (frozen, _backlog) = mpsc::channel(8);
+    test.to_old.send_replace(frozen);
+    let call = test.queued_call().await;
+
+    let _successor = test.replace_old();
+    timeout(AT_ONCE, call).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_to_a_failed_process_is_lost_once_it_is_replaced_or_the_child_is_idle() {
+    for is_replaced in [true, false] {
+        let test = Move::new();
+        let mut call = test.queued_call().await;
+        test.announce_gone(DownReason::Failed);
+        assert_pending(&mut call).await;
+
+        if is_replaced {
+            test.announce_join(2);
+        } else {
+            let idle = ChildInfo { member: None, status: Status::Idle, ..running_on("old") };
+            test.child.send_replace(Some(idle));
+        }
+        assert!(matches!(timeout(AT_ONCE, call).await, Ok(Err(CallError::Lost { .. }))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_survives_a_false_alarm_about_its_member() {
+    let test = Move::new();
+    let mut call = test.queued_call().await;
+    test.announce_gone(DownReason::Failed);
+    test.announce_join(1);
+    assert_pending(&mut call).await;
+
+    test.old.set_paused(false);
+    assert_eq!(call.await.unwrap(), "old");
 }
