@@ -13,6 +13,7 @@ pub mod calls;
 pub mod local_address;
 #[doc(hidden)]
 pub mod parameter;
+mod silence;
 #[doc(hidden)]
 pub mod stream;
 #[cfg(feature = "tls")]

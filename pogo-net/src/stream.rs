@@ -16,9 +16,12 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::wire::{
-    ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused, Reject,
-    Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls, noise,
+use crate::{
+    silence::SilenceDetector,
+    wire::{
+        ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused,
+        Reject, Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls, noise,
+    },
 };
 
 /// Maximum plaintext size of one frame.
@@ -206,6 +209,9 @@ pub async fn dial_handshake(
 const _: () = assert!(size_of::<Nonce>() == 24, "salts must have the length of a nonce");
 
 /// A byte stream that is transmitted as encrypted frames.
+///
+/// A pending read fails with [`io::ErrorKind::TimedOut`] once the peer's machine has acknowledged nothing for 6 s. The
+/// reader's runtime must have timers.
 pub struct SecureStream {
     authenticated: Authenticated,
     /// Scratch buffer for socket reads.
@@ -216,6 +222,7 @@ pub struct SecureStream {
     opened: BytesMut,
     /// Ciphertext that has not been written yet.
     out: BytesMut,
+    silence: SilenceDetector,
 }
 
 impl SecureStream {
@@ -223,7 +230,15 @@ impl SecureStream {
     pub fn new(authenticated: Authenticated) -> Self {
         let empty = BytesMut::new;
         let read_buffer = vec![0; READ_BUFFER_BYTES].into();
-        Self { authenticated, read_buffer, received: empty(), opened: empty(), out: empty() }
+        let silence = SilenceDetector::new(&authenticated.tcp);
+        Self {
+            authenticated,
+            read_buffer,
+            received: empty(),
+            opened: empty(),
+            out: empty(),
+            silence,
+        }
     }
 
     /// Detaches the stream from the current runtime so that another runtime can adopt it.
@@ -237,11 +252,15 @@ impl SecureStream {
             received,
             opened,
             out,
+            silence: _,
         } = self;
         let tcp = tcp.into_std()?;
         Ok(Box::new(move || {
             let authenticated = Authenticated { tcp: TcpStream::from_std(tcp)?, sealer, opener };
-            Ok(Box::new(Self { authenticated, read_buffer, received, opened, out }) as Stream)
+            // The socket keeps its options, but the timer must belong to the new runtime.
+            let silence = SilenceDetector::default();
+            Ok(Box::new(Self { authenticated, read_buffer, received, opened, out, silence })
+                as Stream)
         }))
     }
 
@@ -285,7 +304,9 @@ impl AsyncRead for SecureStream {
                 continue;
             }
             let mut read = ReadBuf::new(&mut this.read_buffer);
-            ready!(Pin::new(&mut this.authenticated.tcp).poll_read(cx, &mut read))?;
+            if Pin::new(&mut this.authenticated.tcp).poll_read(cx, &mut read)?.is_pending() {
+                return this.silence.poll(&this.authenticated.tcp, cx).map(Err);
+            }
             if read.filled().is_empty() {
                 // Treat a truncated final frame as the end of the stream.
                 return Poll::Ready(Ok(()));

@@ -44,6 +44,8 @@ mod refused_connections;
 mod run_intervals;
 #[cfg(test)]
 mod schedules;
+#[cfg(test)]
+mod silent_streams;
 
 #[cfg(test)]
 use pogo_test_support::{lan, namespace, wait::blocking as wait};

@@ -23,7 +23,7 @@ use crate::{
 
 /// Failure detection window of `preset=local`.
 const DETECTION: Duration = Duration::from_secs(1);
-const PORT: u16 = 7946;
+pub(crate) const PORT: u16 = 7946;
 
 /// Applies firewall rules to machine 1. Asserts that no member fails, no child moves, and new
 /// children start.
@@ -68,7 +68,7 @@ fn member_that_rejects_tcp_and_udp_from_one_peer_is_not_declared_failed() {
 }
 
 /// Returns the local and remote ports of this namespace's gossip connections to `peer`.
-fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
+pub(crate) fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
     let table = fs::read_to_string("/proc/thread-self/net/tcp").expect("failed to read TCP table");
     let end = |text: &str| {
         let (ip, port) = text.split_once(':')?;

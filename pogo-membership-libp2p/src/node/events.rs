@@ -25,6 +25,7 @@ impl Node {
             }
             SwarmEvent::ConnectionClosed { connection_id, .. } => {
                 self.connections.remove(&connection_id);
+                self.ways.on_connection_closed();
                 let error = DialError::Unreachable("the connection closed".to_owned());
                 self.on_no_link(connection_id, error);
             }

@@ -1,4 +1,6 @@
 //! Both ends of a watch stream. It carries only the watcher's keepalives.
+//!
+//! The transport [detects silence](crate::silence). The watcher then replaces the stream, and suspects nothing.
 
 use std::{
     convert::Infallible,

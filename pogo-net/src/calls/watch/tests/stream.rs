@@ -1,12 +1,20 @@
 use std::{
     future::{pending, ready},
-    io::ErrorKind::{
-        self, ConnectionRefused, NotFound, Other, PermissionDenied, TimedOut, UnexpectedEof,
+    io::{
+        self,
+        ErrorKind::{
+            self, ConnectionRefused, NotFound, Other, PermissionDenied, TimedOut, UnexpectedEof,
+        },
     },
+    pin::Pin,
+    task::{Context, Poll},
     time::Duration,
 };
 
-use tokio::{io::duplex, time::timeout};
+use tokio::{
+    io::{AsyncRead, ReadBuf, duplex, join, sink},
+    time::timeout,
+};
 
 use super::id;
 use crate::calls::watch::{
@@ -56,4 +64,33 @@ async fn stream_stays_open_only_while_its_watcher_sends_keepalives() {
 
     let (_silent, theirs) = duplex(8);
     timeout(LONG, serve(theirs)).await.unwrap();
+}
+
+/// The reading half of a stream that has failed.
+struct Failed(ErrorKind);
+
+impl AsyncRead for Failed {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        _: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Poll::Ready(Err(self.0.into()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_stream_is_replaced_and_is_no_evidence_of_an_exit() {
+    for (failures, is_suspected) in [
+        (&[TimedOut][..], false),
+        (&[UnexpectedEof, TimedOut], false),
+        (&[TimedOut, UnexpectedEof], true),
+    ] {
+        // Each stream fails in its own way, and later dials are refused.
+        let mut streams = failures.iter().map(|kind| join(Failed(*kind), sink()));
+        let dial = || ready(streams.next().ok_or_else(|| ConnectionRefused.into()));
+
+        let result = timeout(LONG, until_suspected(dial, &target())).await;
+        assert_eq!(result.is_ok(), is_suspected, "{failures:?}");
+    }
 }
