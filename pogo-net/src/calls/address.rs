@@ -1,14 +1,16 @@
-//! Selects the address that a member advertises for calls.
+//! Selects the addresses that a member advertises and listens on for calls.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     time::Duration,
 };
 
 use pogo_core::backend::HostPort;
 use tokio::{net::lookup_host, time::timeout};
 
-use super::{LOG, PORT};
+use super::{CallsConfig, LOG, PORT};
 use crate::local_address::{FALLBACK_REASON, Machine, THIS};
 
 /// Timeout for resolving the store's servers.
@@ -93,6 +95,47 @@ pub(super) async fn automatic(machine: &Machine, servers: &[String]) -> IpAddr {
 
     let chosen = machine.chosen(either_family, &servers);
     chosen.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |(ip, _)| ip)
+}
+
+/// Returns the addresses to which `advertise` leads, if `calls=auto` should listen on them too.
+///
+/// They never replace the automatic address, because a port mapping may forward them to it.
+pub(super) async fn advertised_ips(config: &CallsConfig) -> Vec<IpAddr> {
+    let Some(advertise) = config.advertise.as_ref().filter(|_| config.is_auto) else {
+        return Vec::new();
+    };
+
+    let with_port = HostPort::<PORT> { host: advertise.host.clone(), port: Some(PORT) };
+    let resolved = resolve_servers(&[with_port.to_string()]).await;
+    resolved.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()).collect()
+}
+
+/// Listens on those of `ips` that belong to this machine, in addition to `bound`. `port` is the advertised port, if any.
+pub(super) fn bind_advertised(
+    bound: SocketAddr,
+    ips: &[IpAddr],
+    port: Option<u16>,
+) -> Vec<TcpListener> {
+    let port = port.unwrap_or_else(|| bound.port());
+    let addresses: BTreeSet<_> = ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
+
+    let bind = |address: SocketAddr| match TcpListener::bind(address) {
+        Ok(listener) => {
+            tracing::info!(target: LOG, %address, "also listening for calls on the advertised address");
+            Some(listener)
+        }
+        // The address belongs to a NAT device, or to the host of this container.
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => None,
+        // This is not an error, because the port may belong to a proxy for this member.
+        Err(error) => {
+            tracing::warn!(
+                target: LOG, %address, %bound, %error,
+                "cannot listen on the advertised address, so calls fail unless it is forwarded to the bound one"
+            );
+            None
+        }
+    };
+    addresses.into_iter().filter(|address| *address != bound).filter_map(bind).collect()
 }
 
 /// Resolves as many servers as the timeout allows. With none, the default route selects the

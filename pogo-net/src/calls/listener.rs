@@ -2,17 +2,19 @@
 
 use std::{
     fmt, io,
-    net::{SocketAddr, TcpListener},
+    net::{IpAddr, SocketAddr, TcpListener},
     sync::{Arc, Mutex, OnceLock, Weak},
     thread::{self, JoinHandle},
     time::Duration,
 };
 
+use futures_util::future::try_join_all;
 use pogo_core::id::ClusterName;
 use tokio::{net::TcpStream, runtime::Builder, sync::oneshot, time::timeout};
 
 use super::{
     CallsConfig, LOG,
+    address::bind_advertised,
     admission::{Callees, Request},
     credentials::Credentials,
     lock,
@@ -45,7 +47,11 @@ static OPEN: OnceLock<Mutex<Vec<Shared>>> = OnceLock::new();
 impl Listener {
     /// Returns the listener for these settings, starting it if needed. May fail while a previous
     /// listener on the port is still closing.
-    pub(super) fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Self>> {
+    pub(super) fn open(
+        config: &CallsConfig,
+        cluster: &ClusterName,
+        advertised_ips: &[IpAddr],
+    ) -> io::Result<Arc<Self>> {
         // Scopes that differ only in this setting share a port.
         let config = &config.clone().expel(true);
         let mut open = lock(OPEN.get_or_init(Mutex::default));
@@ -56,7 +62,7 @@ impl Listener {
         if let Some(listener) = open.iter().find(is_same).and_then(|it| it.listener.upgrade()) {
             return Ok(listener);
         }
-        let listener = Arc::new(Self::start(config, cluster)?);
+        let listener = Arc::new(Self::start(config, cluster, advertised_ips)?);
         let config = config.clone();
         let cluster = cluster.clone();
         open.push(Shared { config, cluster, listener: Arc::downgrade(&listener) });
@@ -64,14 +70,21 @@ impl Listener {
     }
 
     /// Starts the listener on its own thread, so that it does not depend on any member's runtime.
-    fn start(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Self> {
+    fn start(
+        config: &CallsConfig,
+        cluster: &ClusterName,
+        advertised_ips: &[IpAddr],
+    ) -> io::Result<Self> {
         let listener = bind(config)?;
-        listener.set_nonblocking(true)?;
         let addr = listener.local_addr()?;
+        let advertised_port = config.advertise.as_ref().and_then(|advertise| advertise.port);
+        let mut sockets = bind_advertised(addr, advertised_ips, advertised_port);
+        sockets.push(listener);
 
         let credentials = Arc::new(Credentials::new(config, cluster)?);
         let callees = Arc::default();
-        let accept_loop = accept_loop(listener, Arc::clone(&credentials), Arc::clone(&callees));
+        let serve = |socket| accept_loop(socket, Arc::clone(&credentials), Arc::clone(&callees));
+        let accept_loops = try_join_all(sockets.into_iter().map(serve));
 
         let (open, closed) = oneshot::channel();
         let thread = thread::Builder::new().name("pogo-calls".to_owned()).spawn(move || {
@@ -80,7 +93,7 @@ impl Listener {
                     tokio::select! {
                         // Completes when the sender is dropped.
                         _ = closed => Ok(()),
-                        result = accept_loop => result,
+                        result = accept_loops => result.map(drop),
                     }
                 })
             });
@@ -127,6 +140,7 @@ async fn accept_loop(
     credentials: Arc<Credentials>,
     callees: Arc<Callees>,
 ) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
 
     // A caller that waits for admission counts towards the limit on pending handshakes.

@@ -137,7 +137,8 @@ impl CallsConfig {
     /// Creates the settings of `calls=auto`, which need neither an address nor a key file.
     ///
     /// The member listens on the local address of its route to the store, on [`PORT`] or else on a
-    /// free port. It [trusts the store](Self::trust_store).
+    /// free port. It also listens on an [advertised](Self::advertise) address that belongs to its
+    /// machine. It [trusts the store](Self::trust_store).
     pub const fn auto() -> Self {
         let mut config =
             Self::with_store_keys(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), PORT));
@@ -338,6 +339,8 @@ impl Calls {
             return Ok(listener);
         }
 
+        // The previous listener may hold the advertised address.
+        drop(lock(&self.listeners).remove(cluster));
         let listener = open(config, cluster).await?;
         lock(&self.listeners).insert(cluster.clone(), Arc::clone(&listener));
         Ok(listener)
@@ -346,9 +349,10 @@ impl Calls {
 
 /// Binds the port, retrying briefly in case another member in this process is releasing it.
 async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Listener>> {
+    let advertised_ips = address::advertised_ips(config).await;
     let until = Instant::now() + CLOSES_WITHIN;
     loop {
-        match Listener::open(config, cluster) {
+        match Listener::open(config, cluster, &advertised_ips) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
                 sleep(CLOSES_WITHIN / 20).await;
             }

@@ -258,6 +258,35 @@ async fn automatic_listener_is_replaced_only_if_its_address_changes() {
     assert_eq!(moved.addr.ip().to_string(), "127.0.0.2");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn automatic_listener_also_listens_where_it_advertises_and_keeps_port_mappings_working() {
+    let proxy = std::net::TcpListener::bind("127.0.0.3:0").unwrap();
+    let other_port = pogo_conformance::free_address().unwrap().port();
+    let automatic = CallsConfig { bind: "127.0.0.2:0".parse().unwrap(), ..CallsConfig::auto() };
+
+    for (advertised, is_bound) in [
+        ("127.0.0.3".to_owned(), true),
+        ("localhost".to_owned(), true),
+        (format!("127.0.0.2:{other_port}"), true),
+        // A proxy on this machine, and the address of a NAT device.
+        (proxy.local_addr().unwrap().to_string(), false),
+        ("192.0.2.1:7947".to_owned(), false),
+    ] {
+        let config = automatic.clone().advertise(&advertised).unwrap();
+        let listener = Calls::new("store").listener(&config, &cluster()).await.unwrap();
+        assert_eq!(listener.addr.ip(), automatic.bind.ip(), "{advertised}");
+
+        let published = address::Address::of(listener.addr, config.advertise.as_ref(), &[]).await;
+        let addresses = [Some(listener.addr.to_string()), is_bound.then(|| published.to_string())];
+        for address in addresses.into_iter().flatten() {
+            let key = listener.credentials.public_key();
+            let handshake = timeout(WITHIN, listener.credentials.dial(&address, key)).await;
+            assert!(matches!(handshake, Ok(Ok(_))), "{advertised}, {address}: {handshake:?}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn stream_survives_a_rotation_and_the_old_key_is_rejected() {
     let store = MemoryBackend::isolated();
