@@ -9,7 +9,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, OwnedUpdate,
-        Presence, Storage, Stream, holds::Holds,
+        Presence, Storage, Stream, Suspects, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -120,6 +120,10 @@ impl Presence for Part {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.presence.challenge_records()
+    }
+
+    fn suspects(&self) -> Option<Suspects> {
+        self.presence.suspects()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

@@ -8,6 +8,11 @@ pub const CHALLENGE_RECORD: &str = "x";
 pub type ChallengeRecords =
     tokio::sync::watch::Receiver<std::collections::BTreeMap<crate::id::MemberId, bytes::Bytes>>;
 
+/// The sessions whose process has probably exited, although the store still lists them.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub type Suspects = tokio::sync::watch::Receiver<std::collections::BTreeSet<crate::id::MemberId>>;
+
 /// The outcome of [`Presence::expel`](super::Presence::expel).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

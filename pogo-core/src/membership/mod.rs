@@ -47,7 +47,7 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    expulsion::ChallengeRecords,
+    expulsion::{ChallengeRecords, Suspects},
     streams::{Duplex, Incoming, Stream, Switchboard, ask_for},
 };
 use crate::{
@@ -311,6 +311,14 @@ pub trait Presence: Debug + Send + Sync + 'static {
     /// These records are omitted from [`Session::events`], and do not wait behind unread events.
     #[cfg(feature = "runtime")]
     fn challenge_records(&self) -> Option<ChallengeRecords> {
+        None
+    }
+
+    /// Returns the members whose exit this member has observed before their lease has expired. Only the status uses them.
+    ///
+    /// A backend outside this workspace keeps the default. A wrapper forwards the call.
+    #[cfg(feature = "runtime")]
+    fn suspects(&self) -> Option<Suspects> {
         None
     }
 

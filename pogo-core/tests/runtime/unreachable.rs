@@ -1,10 +1,11 @@
-//! Calls to a member whose port is blocked, in virtual time.
+//! Calls to a member whose port is blocked, closed or missing, in virtual time.
 
 use std::{
+    collections::BTreeSet,
     future::pending,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -16,27 +17,32 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         Capabilities, ChallengeRecords, ExpelOutcome, Incoming, Join, MemberStatus, Membership,
-        MembershipError, MissingSetting, OwnedUpdate, Presence, Session, Storage, Stream,
+        MembershipError, MissingSetting, OwnedUpdate, Presence, Session, Storage, Stream, Suspects,
         holds::Holds,
     },
     memory::MemoryBackend,
     record::Key,
-    runtime::{CallError, Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
+    runtime::{
+        Builder, CallError, Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor, internal,
+    },
     spec::ChildSpec,
     time::{Clock, Now, Timestamp, WallTime},
 };
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, timeout},
 };
 
 /// The rule for all connections between members.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Firewall {
     is_closed: AtomicBool,
     /// How many seconds a blocked attempt takes.
-    fails_after: u64,
+    fails_after: AtomicU64,
     attempts: AtomicUsize,
+    /// Whether the members have no listener, as on a store without `calls`.
+    lacks_ports: bool,
+    suspects: watch::Sender<BTreeSet<MemberId>>,
 }
 
 /// A backend or a session whose streams pass the firewall.
@@ -132,6 +138,10 @@ impl Presence for Filtered<Arc<dyn Presence>> {
         self.0.challenge_records()
     }
 
+    fn suspects(&self) -> Option<Suspects> {
+        Some(self.1.suspects.subscribe())
+    }
+
     fn holds(&self) -> Option<Arc<dyn Holds>> {
         self.0.holds()
     }
@@ -145,11 +155,11 @@ impl Presence for Filtered<Arc<dyn Presence>> {
         // A signal can carry neither the line break nor the whole text.
         let reason = format!("port 7947 is blocked\n{}", "ü".repeat(200));
         let error = MembershipError::Unavailable { backend: "the network", reason };
-        advance(self.1.fails_after).map(|()| Err(error)).boxed()
+        advance(self.1.fails_after.load(SeqCst)).map(|()| Err(error)).boxed()
     }
 
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
-        self.0.incoming_streams()
+        self.0.incoming_streams().filter(|_| !self.1.lacks_ports)
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
@@ -193,33 +203,52 @@ impl Callable for Echo {
     type Reply = ();
 }
 
+/// The backend and the clock that the members share.
+struct Cluster {
+    backend: Arc<dyn Membership>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Cluster {
+    async fn start(&self, builder: Builder<MemoryOnly>, seed: u64) -> Supervisor<MemoryOnly> {
+        let builder = builder.membership(Arc::clone(&self.backend));
+        let started = internal::start_in_virtual_time(builder, Arc::clone(&self.clock), seed).await;
+        let (member, driver) = started.unwrap();
+        tokio::spawn(driver);
+        member
+    }
+
+    async fn start_b(&self, seed: u64) -> Supervisor<MemoryOnly> {
+        self.start(Supervisor::builder("s").name("b").kind(Echo).children([spec()]), seed).await
+    }
+}
+
 /// The member `a` calls a child on the member `b`.
 struct Pair {
     a: Supervisor<MemoryOnly>,
     b: Supervisor<MemoryOnly>,
     firewall: Arc<Firewall>,
+    cluster: Cluster,
 }
 
 impl Pair {
     async fn start(fails_after: u64) -> Self {
-        let firewall =
-            Arc::new(Firewall { is_closed: true.into(), fails_after, attempts: 0.into() });
+        let fails_after = fails_after.into();
+        Self::behind(Firewall { is_closed: true.into(), fails_after, ..Firewall::default() }).await
+    }
+
+    async fn behind(firewall: Firewall) -> Self {
+        let firewall = Arc::new(firewall);
         let backend: Arc<dyn Membership> =
             Arc::new(Filtered(MemoryBackend::isolated(), Arc::clone(&firewall)));
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock(Instant::now()));
 
-        let builder = |name| Supervisor::builder("s").name(name).membership(Arc::clone(&backend));
-        let start = async |builder, seed| {
-            let (member, driver) =
-                internal::start_in_virtual_time(builder, Arc::clone(&clock), seed).await.unwrap();
-            tokio::spawn(driver);
-            member
-        };
-        let a: Supervisor<MemoryOnly> = start(builder("a"), 1).await;
-        let b = start(builder("b").kind(Echo).children([spec()]), 2).await;
+        let cluster = Cluster { backend, clock };
+        let a = cluster.start(Supervisor::builder("s").name("a"), 1).await;
+        let b = cluster.start_b(2).await;
 
         a.wait_running(&spec().id, Duration::from_secs(60)).await.unwrap();
-        Self { a, b, firewall }
+        Self { a, b, firewall, cluster }
     }
 
     async fn failed_call(&self, seconds: u64) -> String {
@@ -315,4 +344,61 @@ async fn report_ends_when_the_member_leaves() {
     pair.b.shutdown().await;
     advance(5).await;
     assert!(pair.a.signals().await.unwrap().borrow().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_attempt_of_a_former_process_is_not_reported_for_its_successor() {
+    let pair = Pair::start(20).await;
+    pair.failed_call(1).await;
+    pair.b.shutdown().await;
+
+    // The attempt to reach the successor fails only after 120 s.
+    pair.firewall.fails_after.store(120, SeqCst);
+    let _successor = pair.cluster.start_b(3).await;
+    advance(2).await;
+    assert!(pair.failed_call(1).await.contains("no response yet"));
+    assert_eq!(pair.attempts(), 2);
+
+    advance(30).await;
+    assert!(problems(&pair.a).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn observed_exit_is_reported_at_once_and_instead_of_failed_calls() {
+    let pair = Pair::start(0).await;
+    let members = pair.a.members().await.unwrap();
+    let others = members.into_iter().filter(|member| !member.is_me);
+    pair.firewall.suspects.send_replace(others.map(|member| member.id).collect());
+
+    for _ in 0..2 {
+        advance(1).await;
+        let [problem] = problems(&pair.a).await.try_into().unwrap();
+        assert!(problem.starts_with("b: its process has probably exited"), "{problem}");
+        pair.failed_call(5).await;
+    }
+
+    pair.firewall.suspects.send_replace(BTreeSet::new());
+    advance(1).await;
+    let [problem] = problems(&pair.a).await.try_into().unwrap();
+    assert!(problem.starts_with("b: calls from a fail"), "{problem}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_without_a_port_is_reported_while_it_has_a_callable_child_and_a_peer() {
+    for is_left_alone in [false, true] {
+        let pair = Pair::behind(Firewall { lacks_ports: true, ..Firewall::default() }).await;
+        advance(3).await;
+        for member in [&pair.a, &pair.b] {
+            let [problem] = problems(member).await.try_into().unwrap();
+            assert!(problem.starts_with("b: ") && problem.contains("`calls=auto`"), "{problem}");
+        }
+
+        if is_left_alone {
+            pair.a.shutdown().await;
+        } else {
+            pair.a.terminate_child(&spec().id).await.unwrap();
+        }
+        advance(5).await;
+        assert!(problems(&pair.b).await.is_empty());
+    }
 }

@@ -17,7 +17,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         CALLS_ADDRESS, ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError,
-        OwnedUpdate, Presence, Stream, holds::Holds,
+        OwnedUpdate, Presence, Stream, Suspects, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -60,7 +60,7 @@ pub(super) struct CallPresence {
     roster: Arc<Roster>,
     cache: Arc<AddressCache>,
     view: SharedView,
-    _ring: Option<Watch>,
+    ring: Option<Watch>,
 }
 
 /// Cached call addresses of members, with the time of each lookup.
@@ -99,7 +99,7 @@ impl CallPresence {
             roster,
             cache,
             view,
-            _ring: ring,
+            ring,
         }))
     }
 }
@@ -210,6 +210,10 @@ impl Presence for CallPresence {
         self.store.challenge_records()
     }
 
+    fn suspects(&self) -> Option<Suspects> {
+        Some(self.ring.as_ref()?.suspects.clone())
+    }
+
     fn holds(&self) -> Option<Arc<dyn Holds>> {
         self.store.holds()
     }
@@ -223,7 +227,7 @@ fn describe_dial_error(address: &str, error: &io::Error) -> String {
     use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
 
     if matches!(error.kind(), TimedOut | ConnectionRefused | HostUnreachable | NetworkUnreachable) {
-        let remedy = "if the member is running, check the firewall and its `advertise` setting";
+        let remedy = "the member may be down; if it is running, check the firewall and its `advertise` setting";
         return format!("{address}: {error}; {remedy}");
     }
     format!("{address}: {error}")

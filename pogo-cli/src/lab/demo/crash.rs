@@ -22,7 +22,7 @@ use pogo::{
     membership::{
         Capabilities, ChallengeRecords, ClaimOutcome, Claims, DumpCursor, DumpPage, Event,
         ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError, MissingSetting,
-        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, Storage, Stream,
+        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, Storage, Stream, Suspects,
         TokenEpoch,
         holds::Holds,
         rows::{RowRequest, RowResponse, Rows},
@@ -268,6 +268,10 @@ impl Presence for SessionProxy {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.presence()?.challenge_records()
+    }
+
+    fn suspects(&self) -> Option<Suspects> {
+        self.presence()?.suspects()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

@@ -26,6 +26,8 @@ pub(in crate::runtime) struct LocalRuns {
     pub(in crate::runtime) homes: Homes,
     /// The boot id of this process, once it has joined.
     pub(super) process: OnceLock<BootId>,
+    /// Each run that has asked for a request holds a clone.
+    pub(in crate::runtime) callable_runs: Arc<()>,
     /// Becomes true just before the member leaves. Each receiver delays the leave.
     pub(in crate::runtime) leave_signal: tokio::sync::watch::Sender<bool>,
 }
@@ -69,6 +71,11 @@ impl LocalRuns {
             *counts.entry(run.start.spec.kind.clone()).or_default() += 1;
             counts
         })
+    }
+
+    /// Returns whether a run on this member reads requests.
+    pub(in crate::runtime) fn has_callable_run(&self) -> bool {
+        Arc::strong_count(&self.callable_runs) > 1
     }
 
     pub(in crate::runtime) fn run(&self, child: &ChildId) -> Option<Arc<Run>> {

@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     busy::BusyGuard,
-    definition::{Callable, Exit},
+    definition::{Callable, Child, Exit},
     fence::{Fence, KILL},
     mailbox::reply::ReplyTo,
     run::Run,
@@ -546,7 +546,19 @@ impl<S> ChildContext<S> {
     pub async fn next_request<C: Callable<State = S>>(
         &self,
     ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+        self.count_as_callable::<C>();
         self.run.mailbox.next_until_stopped::<C>(&self.run).await
+    }
+
+    /// Records that this member needs a port for calls while the run exists (R29).
+    pub(super) fn count_as_callable<C: Child>(&self) {
+        // The agent's monitors publish their results as a status, so they are complete without calls.
+        if C::KIND != "service_monitor"
+            && let Some(supervisor) = &self.run.supervisor
+        {
+            let callable_runs = &supervisor.inner.router.local_runs.callable_runs;
+            self.run.mailbox.callable.get_or_init(|| Arc::clone(callable_runs));
+        }
     }
 }
 

@@ -14,6 +14,7 @@ impl<S> ChildContext<S> {
     #[doc(hidden)]
     #[deprecated(since = "0.5.0", note = "use `next_request`")]
     pub async fn called<C: Callable<State = S>>(&self) -> (C::Request, ReplyTo<C::Reply>) {
+        self.count_as_callable::<C>();
         self.run.mailbox.next::<C>(&self.run).await
     }
 

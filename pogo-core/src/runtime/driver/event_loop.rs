@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future};
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -33,6 +33,7 @@ use crate::{
         child::fence::Fence,
         error::StartError,
         messages::{command::Command, notice::Notice, problem::Topic},
+        operations::reachability::CallPort,
         primitives::{
             fifo_watch,
             seeded_select::{select, some},
@@ -71,6 +72,7 @@ pub(super) struct Driver {
     pub(super) watchdog: Watchdog,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
+    pub(super) call_port: watch::Sender<CallPort>,
 }
 
 enum Trigger {
@@ -195,6 +197,10 @@ impl Driver {
     fn joined(&mut self) -> bool {
         let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
         self.lacks_listener = streams.is_none();
+        let suspects = self.sessions.presence().and_then(|presence| presence.suspects());
+        let call_port =
+            if streams.is_some() { CallPort::Open(suspects) } else { CallPort::Missing };
+        self.call_port.send_replace(call_port);
 
         let runs = &self.runs;
         self.listener =

@@ -10,7 +10,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     runtime::{self, Handle},
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -44,7 +44,11 @@ use crate::{
             supervisor::{Inner, Supervisor},
         },
         messages::command::Command,
-        operations::{declared, mode_changes, reachability, shards},
+        operations::{
+            declared, mode_changes,
+            reachability::{self, CallPort},
+            shards,
+        },
         primitives::{clock::MemberClock, fifo_watch},
     },
     spec::ChildSpec,
@@ -181,7 +185,8 @@ fn assemble(
     let supervisor = Supervisor::new(Arc::new(inner.clone()));
     inner.detached = Some(Arc::clone(&supervisor.inner));
     let has_modes = !plan.config.entities.is_empty() || capabilities.quorum.is_some();
-    spawn_operations(&supervisor, &me.name, has_modes, seed);
+    spawn_operations(&supervisor, has_modes, seed);
+    let call_port = spawn_reachability(&supervisor, &me.name, &plan.config);
     let mut runs = runs.with_supervisor(supervisor);
     if session.records.rows().is_some() {
         plan.config.sharded_kinds = inner.kinds.sharded().map(|(kind, _)| kind.clone()).collect();
@@ -205,13 +210,14 @@ fn assemble(
         waits: WaitLog::default(),
         watchdog: Watchdog::default(),
         lacks_listener: false,
+        call_port,
         problems: ProblemLog::default(),
     };
     (driver, inner)
 }
 
 /// Starts the operations that run for as long as the supervisor.
-fn spawn_operations(supervisor: &Supervisor<()>, me: &MemberName, has_modes: bool, seed: u64) {
+fn spawn_operations(supervisor: &Supervisor<()>, has_modes: bool, seed: u64) {
     for set in &supervisor.inner.declared {
         tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
     }
@@ -220,8 +226,19 @@ fn spawn_operations(supervisor: &Supervisor<()>, me: &MemberName, has_modes: boo
         // The task calls `Entity::configure`, and application code must not run on this thread (R24).
         supervisor.inner.runtime.spawn(mode_changes::maintain(supervisor.clone()));
     }
+}
 
-    tokio::spawn(reachability::monitor(supervisor.clone(), me.clone()));
+/// Starts the reports about unreachable members. Returns the channel on which the driver describes each session.
+fn spawn_reachability(
+    supervisor: &Supervisor<()>,
+    me: &MemberName,
+    config: &Config,
+) -> watch::Sender<CallPort> {
+    let (sender, port) = watch::channel(CallPort::Open(None));
+    let has_entity_kinds = !config.entities.is_empty();
+
+    tokio::spawn(reachability::monitor(supervisor.clone(), me.clone(), port, has_entity_kinds));
+    sender
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

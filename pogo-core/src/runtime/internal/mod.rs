@@ -105,7 +105,7 @@ pub fn last_member_failure<B>(member: &Supervisor<B>) -> Option<Instant> {
     member.inner.router.processes().last_failure()
 }
 
-/// Returns the members that some member cannot call, each with a caller and the cause.
+/// Returns the members that some member cannot call, each with the reason.
 ///
 /// # Errors
 /// Returns [`Stopped`] if the supervisor has stopped.

@@ -1,17 +1,22 @@
-//! Reports the members that this member cannot call (R29).
+//! Reports the members that cannot be called (R29).
 //!
-//! Only calls begin a report, so a cluster without calls needs no connections. A signal carries the report to all
+//! A member reports failed calls, the exits that its watches have observed, and its own lack of a call port. It dials only
+//! members that calls have needed, so a cluster without calls needs no connections. A signal carries each report to all
 //! members, because the operator may query any of them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, future::pending, time::Duration};
 
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     LOG,
     id::{ChildId, MemberName},
     invisible::Escaped,
+    membership::Suspects,
     node::{Inspect, Signal},
     runtime::{child::reason::shorten, handle::supervisor::Supervisor},
 };
@@ -21,16 +26,93 @@ const PREFIX: &str = "@unreachable/";
 /// A member publishes only 64 signals, and triggers need them too.
 const MAX_REPORTS: usize = 8;
 const REDIAL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a member without a call port checks whether it needs one.
+const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Redials the members that calls have failed to reach, and reports lasting failures. Ends with the supervisor.
-pub(in crate::runtime) async fn monitor(member: Supervisor<()>, me: MemberName) {
+/// The start of a report about failed calls. They are only a symptom, whereas the other reports name a cause.
+const FAILED_CALLS: &str = "calls from ";
+const EXITED: &str = "its process has probably exited, because it has closed its connections and refuses new ones; \
+                      its children move once its lease expires";
+const NO_PORT: &str = "it has entities or callable children, but no port for calls between members; on a store, \
+                       add `calls=auto` to each member's URL";
+
+/// What the current session provides for calls.
+#[derive(Debug, Clone)]
+pub(in crate::runtime) enum CallPort {
+    /// The member accepts calls. It has suspects if it watches other members.
+    Open(Option<Suspects>),
+    Missing,
+}
+
+/// Maintains this member's reports. Ends with the supervisor.
+pub(in crate::runtime) async fn monitor(
+    member: Supervisor<()>,
+    me: MemberName,
+    mut port: watch::Receiver<CallPort>,
+    has_entity_kinds: bool,
+) {
+    let report_each_session = async {
+        loop {
+            let current = port.borrow_and_update().clone();
+            let report = async {
+                match current {
+                    CallPort::Open(Some(suspects)) => report_exits(&member, suspects).await,
+                    CallPort::Open(None) => {}
+                    CallPort::Missing => report_missing_port(&member, &me, has_entity_kinds).await,
+                }
+                pending::<()>().await;
+            };
+
+            tokio::select! {
+                biased;
+                changed = port.changed() => if changed.is_err() { return },
+                () = report => {}
+            }
+        }
+    };
+
     tokio::select! {
         biased;
         () = member.stopped() => {}
         () = report_failures(&member, &me) => {}
+        () = report_each_session => {}
     }
 }
 
+/// Reports each suspect for as long as the backend lists it.
+async fn report_exits(member: &Supervisor<()>, mut suspects: Suspects) {
+    let mut reports = BTreeMap::new();
+
+    loop {
+        let current = suspects.borrow_and_update().clone();
+        reports.retain(|suspect, _| current.contains(suspect));
+        for suspect in current.into_iter().take(MAX_REPORTS) {
+            let Some(signal) = signal(&suspect.name, EXITED) else { continue };
+            reports.entry(suspect).or_insert_with(|| member.raise(signal));
+        }
+
+        if suspects.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Reports this member for as long as others may want to call it.
+async fn report_missing_port(member: &Supervisor<()>, me: &MemberName, has_entity_kinds: bool) {
+    let Some(signal) = signal(me, NO_PORT) else { return };
+    let mut report = None;
+
+    loop {
+        if has_entity_kinds || member.inner.router.local_runs.has_callable_run() {
+            report.get_or_insert_with(|| member.raise(signal.clone()));
+        } else {
+            drop(report.take());
+        }
+        sleep(NEED_CHECK_INTERVAL).await;
+    }
+}
+
+/// Redials the members that calls have failed to reach, and reports lasting failures.
 async fn report_failures(member: &Supervisor<()>, me: &MemberName) {
     let router = &member.inner.router;
     let mut reports = BTreeMap::new();
@@ -44,7 +126,8 @@ async fn report_failures(member: &Supervisor<()>, me: &MemberName) {
         for (callee, failure) in
             failures.iter().filter(|(_, it)| it.is_lasting && !router.is_degraded())
         {
-            let Some(signal) = signal(me, callee, &failure.reason) else { continue };
+            let description = format!("{FAILED_CALLS}{me} fail: {}", failure.reason);
+            let Some(signal) = signal(callee, &description) else { continue };
 
             match reports.get(callee) {
                 Some((raised, _)) if *raised == signal => continue,
@@ -72,8 +155,8 @@ fn warn(callee: &MemberName, reason: &str) {
     tracing::warn!(target: LOG, callee = %Escaped(callee), reason, "calls to another member fail");
 }
 
-fn signal(me: &MemberName, callee: &MemberName, reason: &str) -> Option<Signal> {
-    let text = format!("{PREFIX}calls from {me} fail: {reason}").replace(char::is_control, " ");
+fn signal(callee: &MemberName, description: &str) -> Option<Signal> {
+    let text = format!("{PREFIX}{description}").replace(char::is_control, " ");
     Some(Signal { child: ChildId::new(shorten(text)).ok()?, number: number(callee) })
 }
 
@@ -81,8 +164,13 @@ fn number(callee: &MemberName) -> u64 {
     xxh3_64(callee.as_str().as_bytes())
 }
 
-/// Returns the live members that any member reports, each with a caller and the cause.
+/// Returns the live members that any member reports, each with the most specific reason.
 pub(in crate::runtime) fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberName, String)> {
+    let members = node.members();
+    // A member that is alone needs no calls.
+    if members.len() < 2 {
+        return Vec::new();
+    }
     let signals = node.signals();
 
     let describe = |callee: MemberName| {
@@ -93,6 +181,9 @@ pub(in crate::runtime) fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberN
         reports.sort_unstable();
         reports.dedup();
 
+        if let Some(cause) = reports.iter().find(|report| !report.starts_with(FAILED_CALLS)) {
+            return Some((callee, (*cause).to_owned()));
+        }
         let reason = match reports.as_slice() {
             [] => return None,
             [only] => (*only).to_owned(),
@@ -101,5 +192,5 @@ pub(in crate::runtime) fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberN
         Some((callee, reason))
     };
 
-    node.members().into_iter().filter_map(|it| describe(it.id.name)).collect()
+    members.into_iter().filter_map(|it| describe(it.id.name)).collect()
 }

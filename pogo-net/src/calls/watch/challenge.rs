@@ -103,9 +103,11 @@ impl Challenger {
         }
     }
 
-    /// Makes one attempt to expel `target`, and logs the result.
-    pub(super) async fn challenge(&self, target: &MemberId) {
-        match self.try_to_expel(target).await {
+    /// Makes one attempt to expel `target`, and logs the result. Returns whether `target` has answered.
+    pub(super) async fn challenge(&self, target: &MemberId) -> bool {
+        let result = self.try_to_expel(target).await;
+        let has_answered = matches!(result, Err(Spared::Answered));
+        match result {
             Ok(()) => tracing::warn!(
                 target: LOG, member = %target,
                 "expelled a member: its call port has closed, and it does not answer through the store"
@@ -121,6 +123,7 @@ impl Challenger {
 
         // If this fails, `answer_challenges` repeats it.
         drop(self.publish(|record| _ = record.challenges.remove(target)).await);
+        has_answered
     }
 
     async fn try_to_expel(&self, target: &MemberId) -> Result<(), Spared> {

@@ -10,6 +10,7 @@
 mod challenge;
 mod record;
 pub(super) mod stream;
+mod suspicion;
 #[cfg(test)]
 mod tests;
 pub(super) mod view;
@@ -17,11 +18,15 @@ pub(super) mod view;
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use pogo_core::membership::Session;
-use tokio_util::{sync::DropGuard, task::AbortOnDropHandle};
+use pogo_core::membership::{Session, Suspects};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::AbortOnDropHandle,
+};
 
 use self::{
     challenge::Challenger,
+    suspicion::SuspectList,
     view::{SharedView, Target},
 };
 use super::{admission::Caller, listener::Listener, roster::Roster};
@@ -31,6 +36,7 @@ use super::{admission::Caller, listener::Listener, roster::Roster};
 pub(super) struct Watch {
     _task: AbortOnDropHandle<()>,
     _inbound_streams: DropGuard,
+    pub(super) suspects: Suspects,
 }
 
 impl Watch {
@@ -46,23 +52,30 @@ impl Watch {
         let credentials = Arc::clone(&listener.credentials);
         let caller = Caller { boot, credentials, roster: Arc::clone(roster) };
 
+        let (suspect_list, suspects) = tokio::sync::watch::channel(BTreeSet::new());
         let view = view.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = challenger.answer_challenges() => {}
-                () = watch_targets(&caller, &challenger, &view) => {}
+                () = watch_targets(&caller, &challenger, &view, &suspect_list) => {}
             }
         });
 
         Some(Self {
             _task: AbortOnDropHandle::new(task),
             _inbound_streams: listener.callees.accept_watchers(boot, Arc::clone(roster)),
+            suspects,
         })
     }
 }
 
 /// Keeps one watch running for each of this member's targets.
-async fn watch_targets(caller: &Caller, challenger: &Challenger, view: &SharedView) {
+async fn watch_targets(
+    caller: &Caller,
+    challenger: &Challenger,
+    view: &SharedView,
+    suspects: &SuspectList,
+) {
     let mut changes = view.subscribe();
     let mut watched = BTreeSet::new();
     let mut running = FuturesUnordered::new();
@@ -71,7 +84,7 @@ async fn watch_targets(caller: &Caller, challenger: &Challenger, view: &SharedVi
         let targets = changes.borrow_and_update().targets(caller.boot);
         for target in targets {
             if watched.insert(target.clone()) {
-                running.push(watch(caller, challenger, view, target));
+                running.push(watch(caller, challenger, view, suspects, target));
             }
         }
 
@@ -82,22 +95,31 @@ async fn watch_targets(caller: &Caller, challenger: &Challenger, view: &SharedVi
     }
 }
 
-/// Returns `target` after one challenge, or once other members watch it.
+/// Returns `target` after one challenge and its report, or once other members watch it.
 async fn watch(
     caller: &Caller,
     challenger: &Challenger,
     view: &SharedView,
+    suspects: &SuspectList,
     target: Target,
 ) -> Target {
+    let dial = || caller.watch(&target.address, target.id.boot);
     let mut changes = view.subscribe();
     let is_suspected = tokio::select! {
-        () = stream::until_suspected(|| caller.watch(&target.address, target.id.boot), &target) => true,
+        () = stream::until_suspected(dial, &target) => true,
         _ = changes.wait_for(|it| !it.targets(caller.boot).contains(&target)) => false,
     };
 
     // A change of the ring does not end a challenge, because a new watcher has never reached the target.
     if is_suspected {
-        challenger.challenge(&target.id).await;
+        let answered = CancellationToken::new();
+        let challenge = async {
+            if challenger.challenge(&target.id).await {
+                answered.cancel();
+            }
+        };
+        let report = suspicion::report(suspects, view, &target.id, dial);
+        tokio::join!(challenge, answered.run_until_cancelled(report));
     }
     target
 }

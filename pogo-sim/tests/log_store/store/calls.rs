@@ -9,7 +9,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, OwnedUpdate,
-        Presence, Storage, Stream, Switchboard, holds::Holds,
+        Presence, Storage, Stream, Suspects, Switchboard, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -85,6 +85,10 @@ impl Presence for WithCalls {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         self.inner.challenge_records()
+    }
+
+    fn suspects(&self) -> Option<Suspects> {
+        self.inner.suspects()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

@@ -43,6 +43,8 @@ pub(in crate::runtime) struct Mailbox {
     progressed: Notify,
     /// Set only if the child stops when it is idle.
     idle: OnceLock<IdleTimer>,
+    /// Set once the run has asked for a request. It counts the run among the callable ones of its member.
+    pub(super) callable: OnceLock<Arc<()>>,
 }
 
 #[derive(Default)]

@@ -2,6 +2,7 @@
 
 mod challenge;
 mod stream;
+mod suspicion;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
