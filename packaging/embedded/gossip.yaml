@@ -111,7 +111,7 @@ spec:
           readinessProbe:
             httpGet: {path: /pogo/readyz/rollout, port: http}
             # Replaces minReadySeconds, which the Parallel policy ignores before Kubernetes 1.34.
-            initialDelaySeconds: 20
+            initialDelaySeconds: 30
             periodSeconds: 2
             timeoutSeconds: 2
           # Lets the Service stop routing requests to the pod before it gets SIGTERM.
@@ -141,7 +141,7 @@ metadata:
 spec:
   replicas: 3
   # Also halts a release whose workers fail soon after they have become ready.
-  minReadySeconds: 20
+  minReadySeconds: 30
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:

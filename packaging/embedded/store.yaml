@@ -34,7 +34,7 @@ metadata:
 spec:
   replicas: 3
   # Also halts a release whose workers fail soon after they have become ready.
-  minReadySeconds: 20
+  minReadySeconds: 30
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:

@@ -68,8 +68,12 @@ spec:
         - |
           /usr/lib/postgresql/*/bin/initdb --no-sync --encoding UTF8 --username tenants --pwfile /secret/password data
           echo 'hostssl all all all scram-sha-256' >>data/pg_hba.conf
-          exec /usr/lib/postgresql/*/bin/postgres -D data -h '*' -k /app -c jit=off \
-              -c ssl=on -c ssl_cert_file=/secret/server.pem -c ssl_key_file=/secret/server.key
+          # A stopped server returns after 30 s, with its data.
+          while true; do
+              /usr/lib/postgresql/*/bin/postgres -D data -h '*' -k /app -c jit=off \
+                  -c ssl=on -c ssl_cert_file=/secret/server.pem -c ssl_key_file=/secret/server.key
+              sleep 30
+          done
       env:
         - {name: PGHOST, value: /app}
         - {name: PGUSER, value: tenants}

@@ -68,6 +68,9 @@ def postgres(namespace: Namespace) -> None:
         namespace.await_rollout(DEPLOYMENT)
         namespace.await_pods(3)
 
+    with namespace.step("database outage", calls_may_fail=True):
+        check_ready_during_outage(namespace)
+
     with namespace.step("broken release"):
         namespace.run(f"kubectl set image {DEPLOYMENT} tenants=tenants:broken")
         check_halted(namespace, replace=list(namespace.pods("tenants:local")), good_pods=3)
@@ -138,11 +141,42 @@ def check_halted(namespace: Namespace, replace: list[str], good_pods: int) -> No
         namespace.await_pods(good_pods)
 
     # This outlasts minReadySeconds.
-    end = time.monotonic() + 25
+    end = time.monotonic() + 35
     while time.monotonic() < end:
         broken = namespace.pods("tenants:broken")
         assert list(broken.values()) == [False], f"the rollout has resumed: {broken}"
         time.sleep(3)
+
+
+def check_ready_during_outage(namespace: Namespace) -> None:
+    """Stops PostgreSQL while the newest pod is still on trial. No pod may become unready, and no rollback may be advised."""
+    before = ready_conditions(namespace)
+    assert [condition["status"] for condition in before.values()] == ["True"] * 3, before
+
+    namespace.run("kubectl exec --stdin postgres -- sh", stdin='read -r id <data/postmaster.pid; kill -INT "$id"')
+    namespace.run(f"kubectl wait --for=condition=Ready=false pod/postgres {TIMEOUT}")
+
+    # This covers the outage, and the minute after it in which the workers count as recently failed.
+    end = time.monotonic() + 100
+    while time.monotonic() < end:
+        status = namespace.attempt("pogo status").stdout
+        assert "rejecting" not in status and "failing-list" not in status, status
+        time.sleep(3)
+
+    after = ready_conditions(namespace)
+    assert after == before, f"the outage has made a pod unready: {before} became {after}"
+    await_healthy(namespace, pods=3)
+
+
+def ready_conditions(namespace: Namespace) -> dict[str, dict[str, str]]:
+    """Returns the condition `Ready` of each member's pod. It includes the time of its last change."""
+    pods = json.loads(namespace.run("kubectl get pods --selector app=tenants,role=member --output json"))["items"]
+    return {
+        pod["metadata"]["name"]: condition
+        for pod in pods
+        for condition in pod["status"]["conditions"]
+        if condition["type"] == "Ready"
+    }
 
 
 def evict(namespace: Namespace, pod: str) -> str:
