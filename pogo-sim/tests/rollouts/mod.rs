@@ -1,8 +1,9 @@
 //! Rolling updates of real workers: good releases complete despite outages, and broken ones stop (R31).
 //!
-//! `POGO_SEEDS=FROM..TO` selects the seeds of the two families. The soak tier runs 1,000 of each.
+//! `POGO_SEEDS=FROM..TO` selects the seeds of the families. The soak tier runs 1,000 of each.
 
 mod only_child;
+mod outages;
 mod service;
 mod worker;
 
@@ -12,7 +13,8 @@ use pogo_core::node::Listing;
 use pogo_test_support::{by_tier, seeds_or};
 
 use self::{
-    service::Service,
+    outages::Hazard,
+    service::{STORE, STRICT_STORE, Service},
     worker::{Outage, Release},
 };
 
@@ -20,8 +22,8 @@ use self::{
 const LONGEST_STEP: u64 = 3_600;
 
 /// Runs a family, and prints the most extra moves of a child.
-fn for_each_seed(run: fn(u64) -> Service) {
-    let seeds = seeds_or(0..by_tier(10, 1_000));
+fn for_each_seed(default_seeds: u64, run: fn(u64) -> Service) {
+    let seeds = seeds_or(0..by_tier(default_seeds, 1_000));
     let count = seeds.len();
     let mut failed = Vec::new();
     let mut most_moves = 0;
@@ -81,30 +83,108 @@ fn scale(service: &mut Service) {
     service.pass(seconds);
 }
 
-#[test]
-fn good_releases_complete_despite_outages() {
-    for_each_seed(|seed| {
-        let mut service = Service::start(seed);
-        service.outages_until = Duration::from_secs(300);
+/// Scales the service and deploys a good release, twice.
+fn deploy_during(hazard: Hazard, mut service: Service) -> Service {
+    service.hazard = hazard;
 
-        for _ in 0..2 {
-            scale(&mut service);
-            let surges = service.draw(0..2) == 0;
-            for old in service.members.clone() {
-                replace(&mut service, &old, surges);
-            }
+    for _ in 0..2 {
+        scale(&mut service);
+        let surges = service.draw(0..2) == 0;
+        for old in service.members.clone() {
+            replace(&mut service, &old, surges);
+        }
+    }
+
+    assert!(service.within(LONGEST_STEP, |it| it.all_work() && it.ready.len() == it.members.len()));
+    service
+}
+
+/// Rolls a broken release out until it halts. Returns its members, of which the last is unready.
+fn deploy_until_halted(service: &mut Service, release: Release) -> Vec<String> {
+    let surges = service.draw(0..2) == 0;
+
+    // A member with too few workers passes, so the rollout can reach a second one.
+    let mut broken = Vec::new();
+    for old in ["m0", "m1"] {
+        let new = start_successor(service, old, release, surges);
+        broken.push(new.clone());
+        if !service.becomes_available(&new, 100) {
+            break;
         }
 
-        assert!(
-            service.within(LONGEST_STEP, |it| it.all_work() && it.ready.len() == it.members.len())
-        );
+        let may_pass = old == "m0" && service.share(&new) < release.telling_share();
+        assert!(may_pass, "{release:?} passes {new}");
+        if surges {
+            service.remove(old);
+        }
+    }
+
+    broken
+}
+
+#[test]
+fn good_releases_complete_despite_outages() {
+    for_each_seed(10, |seed| deploy_during(Hazard::AnyOutages, Service::start(seed)));
+}
+
+#[test]
+fn common_outages_fail_no_probe_and_advise_no_rollback() {
+    for_each_seed(4, |seed| {
+        let backend = match seed % 8 {
+            7 => "gossip",
+            1 | 3 | 5 => STRICT_STORE,
+            _ => STORE,
+        };
+        deploy_during(Hazard::CommonOutages, Service::on(backend, seed))
+    });
+}
+
+#[test]
+fn late_failures_halt_a_rollout_and_a_store_outage_does_not_resume_it() {
+    for_each_seed(5, |seed| {
+        let release = match seed % 5 {
+            0 => Release::Refused,
+            1 => Release::Unhealthy,
+            step => Release::FailsAfter(5 * (step - 1)),
+        };
+        let mut service = Service::on(if seed % 2 == 0 { STORE } else { STRICT_STORE }, seed);
+        let halted = deploy_until_halted(&mut service, release).pop().unwrap();
+
+        // While its workers are being retried, the member can be ready for less than `minReadySeconds`.
+        let delay = service.draw(0..60);
+        assert!(!service.becomes_available(&halted, delay), "{release:?} passes");
+        assert!(service.within(30, |it| !it.ready.contains_key(&halted)));
+
+        // The store is often the database of the workers too.
+        let seconds = service.draw(1..120);
+        service.fail_store(seconds);
+        if service.draw(0..2) == 0 {
+            service.fail_broker(Outage::AllConnections, seconds);
+        }
+
+        assert!(!service.becomes_available(&halted, seconds + 200), "{release:?} resumes");
         service
     });
 }
 
 #[test]
+fn probe_that_has_passed_for_a_minute_survives_a_fault_which_the_status_reports() {
+    let mut service = Service::start(0);
+
+    // The outage keeps the member from being proven.
+    let member = service.add(Release::Good);
+    service.pass(20);
+    service.fail_broker(Outage::AllConnections, 5);
+    service.pass(50);
+
+    service.fail_broker(Outage::Member(member.clone()), 300);
+    assert!(service.within(120, |it| !it.problems("m0").is_empty()));
+    assert!(service.ready.contains_key(&member));
+}
+
+#[test]
 fn broken_releases_stop_and_are_rolled_back() {
-    for_each_seed(|seed| {
+    for_each_seed(10, |seed| {
         let releases = [
             Release::Refused,
             Release::Hangs,
@@ -114,22 +194,7 @@ fn broken_releases_stop_and_are_rolled_back() {
         ];
         let release = releases[usize::try_from(seed % 5).unwrap()];
         let mut service = Service::start(seed);
-        let surges = service.draw(0..2) == 0;
-
-        // A member without a share passes, so the rollout can reach a second one.
-        let mut broken = Vec::new();
-        for old in ["m0", "m1"] {
-            let new = start_successor(&mut service, old, release, surges);
-            broken.push(new.clone());
-            if !service.becomes_available(&new, 100) {
-                break;
-            }
-
-            assert!(old == "m0" && !service.has_share(&new), "{release:?} passes {new}");
-            if surges {
-                service.remove(old);
-            }
-        }
+        let broken = deploy_until_halted(&mut service, release);
 
         let halted = broken.last().unwrap();
         if service.draw(0..2) == 0 {

@@ -20,24 +20,40 @@ use pogo_core::{
 use pogo_sim::{fact::Fact, kit::SimCluster};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::worker::{Environment, Outage, Release, Worker};
+use super::{
+    outages::{Hazard, Outages},
+    worker::{Environment, Release, Worker},
+};
 
-const TENANTS: u64 = 24;
+pub(super) const TENANTS: u64 = 24;
+/// The members `m0` to `m19` may start.
+pub(super) const NAMES: usize = 20;
 /// The `minReadySeconds` of the Kubernetes manifests.
-const MIN_READY: u64 = 20;
+const MIN_READY: Duration = Duration::from_secs(30);
+/// A probe that has succeeded for this long must never fail again.
+const FINAL_AFTER: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) const STORE: &str = "store";
+pub(super) const STRICT_STORE: &str = "store\nset mode=strict";
+
+/// A process whose probe has succeeded without interruption.
+pub(super) struct Ready {
+    boot: BootId,
+    since: Duration,
+}
 
 pub(super) struct Service {
     pub(super) sim: SimCluster,
     /// The members that should run, oldest first.
     pub(super) members: Vec<String>,
     /// The members whose latest probe has succeeded.
-    pub(super) ready: BTreeSet<String>,
-    /// Random outages begin until this time.
-    pub(super) outages_until: Duration,
-    outage_ends: Option<Duration>,
+    pub(super) ready: BTreeMap<String, Ready>,
+    pub(super) hazard: Hazard,
+    pub(super) outages: Outages,
     environment: Arc<Mutex<Environment>>,
-    proven: BTreeSet<BootId>,
+    /// The processes whose probe must not fail any more.
+    final_probes: BTreeSet<BootId>,
     /// The successive owners that the placement hash gives each child.
     owners: BTreeMap<String, Vec<MemberName>>,
     seed: u64,
@@ -49,14 +65,19 @@ impl Service {
     pub(super) fn start(seed: u64) -> Self {
         let backend = match seed % 8 {
             7 => "gossip",
-            1 | 3 | 5 => "store\nset mode=strict",
+            1 | 3 | 5 => STRICT_STORE,
+            4 | 6 => STORE,
             _ => "hub",
         };
+        Self::on(backend, seed)
+    }
+
+    pub(super) fn on(backend: &str, seed: u64) -> Self {
         let mut plan = vec![format!(
             "seed {seed}\nset backend={backend}\nset default-restarts=true\nset start-timeout=30000ms"
         )];
         // A boot in the distant future only reserves a name.
-        plan.extend((0..20).map(|n| format!("{} boot m{n}", if n < 3 { 0 } else { u32::MAX })));
+        plan.extend((0..NAMES).map(|n| format!("{} boot m{n}", if n < 3 { 0 } else { u32::MAX })));
 
         let members = ["m0", "m1", "m2"].map(str::to_owned).to_vec();
         let releases = members.iter().map(|it| (it.clone(), Release::Good)).collect();
@@ -67,11 +88,11 @@ impl Service {
         let mut service = Self {
             sim: SimCluster::of_plan(&plan.join("\n").parse().unwrap(), kinds).unwrap(),
             members,
-            ready: BTreeSet::new(),
-            outages_until: Duration::ZERO,
-            outage_ends: None,
+            ready: BTreeMap::new(),
+            hazard: Hazard::Nothing,
+            outages: Outages::default(),
             environment,
-            proven: BTreeSet::new(),
+            final_probes: BTreeSet::new(),
             owners: BTreeMap::new(),
             seed,
             draws: 0,
@@ -114,57 +135,57 @@ impl Service {
     /// Advances time, and probes every member once per second.
     pub(super) fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.change_outage();
-            self.sim.run_for(SECOND).unwrap();
+            // Members start and stop at whole seconds, but an outage may begin at any moment.
+            let offset = Duration::from_millis(self.draw(0..1_000));
+            self.sim.run_for(offset).unwrap();
+            self.change_outages();
+
+            self.sim.run_for(SECOND.saturating_sub(offset)).unwrap();
             self.probe();
         }
     }
 
-    fn change_outage(&mut self) {
-        let now = self.sim.now();
-        if self.outage_ends.take_if(|it| *it <= now).is_some() {
-            self.environment().outage = None;
-        }
-        if self.outage_ends.is_some() || now >= self.outages_until || self.draw(0..15) > 0 {
-            return;
-        }
-
-        let tenant = self.draw(0..TENANTS);
-        let (outage, longest) = match self.draw(0..6) {
-            0 | 1 => (Outage::NewConnections, 30),
-            2 => (Outage::AllConnections, 60),
-            3 => (Outage::Member(self.any_member()), 90),
-            4 => (Outage::Tenant(tenant), 60),
-            _ => {
-                self.environment().flaky.insert(tenant, 3);
-                return;
-            }
-        };
-
-        self.outage_ends = Some(now + Duration::from_secs(self.draw(1..longest)));
-        self.environment().outage = Some(outage);
-    }
-
     fn probe(&mut self) {
-        self.ready.clear();
+        let was_ready = std::mem::take(&mut self.ready);
 
-        for member in &self.members {
-            let Ok(supervisor) = self.sim.supervisor(member) else { continue };
-            let boot = supervisor.boot();
-            let stage = self.sim.block_on(async move { internal::trial_stage(&supervisor).await });
-            let Some((boot, stage)) = boot.zip(stage.unwrap().ok()) else { continue };
+        for member in self.members.clone() {
+            let Some((boot, stage)) = self.probe_member(&member) else { continue };
+            let now = self.sim.now();
+            let since = was_ready.get(&member).filter(|it| it.boot == boot).map(|it| it.since);
 
-            if stage == TrialStage::Proven {
-                self.proven.insert(boot);
+            if stage == TrialStage::Proven || since.is_some_and(|since| now >= since + FINAL_AFTER)
+            {
+                self.final_probes.insert(boot);
             }
             if matches!(stage, TrialStage::Waiting | TrialStage::Failing) {
-                assert!(!self.proven.contains(&boot), "the proven member {member} is unready");
+                assert!(
+                    !self.final_probes.contains(&boot),
+                    "{member} had passed, but not at {now:?}"
+                );
             } else {
-                self.ready.insert(member.clone());
+                self.ready.insert(member, Ready { boot, since: since.unwrap_or(now) });
             }
         }
 
         assert!(!self.ready.is_empty(), "no member is ready at {:?}", self.sim.now());
+    }
+
+    /// Returns `None` if the member is not running, or has yet to join.
+    fn probe_member(&mut self, member: &str) -> Option<(BootId, TrialStage)> {
+        let supervisor = self.sim.supervisor(member).ok()?;
+        let boot = supervisor.boot()?;
+        let queries = async move {
+            let stage = internal::trial_stage(&supervisor).await.ok()?;
+            Some((stage, internal::rollout_problems(&supervisor).await.ok()?))
+        };
+        let (stage, problems) = self.sim.block_on(queries).unwrap()?;
+
+        if self.hazard == Hazard::CommonOutages {
+            let now = self.sim.now();
+            assert_ne!(stage, TrialStage::Failing, "{member} at {now:?}: {problems:?}");
+            assert_eq!(problems, [], "the status of {member} advises a rollback at {now:?}");
+        }
+        Some((boot, stage))
     }
 
     /// Returns the problems that fail `pogo wait` against a member.
@@ -176,7 +197,7 @@ impl Service {
     }
 
     pub(super) fn all_work(&mut self) -> bool {
-        let supervisor = self.sim.supervisor(&self.members[0]).unwrap();
+        let Ok(supervisor) = self.sim.supervisor(&self.members[0]) else { return false };
         let children =
             self.sim.block_on(async move { supervisor.which_children(Listing::Global).await });
         let children = children.unwrap().unwrap();
@@ -200,11 +221,9 @@ impl Service {
 
     /// Returns whether Kubernetes would continue a rollout after this member, within this many seconds.
     pub(super) fn becomes_available(&mut self, member: &str, seconds: u64) -> bool {
-        let mut ready_for = 0;
-
         self.within(seconds, |service| {
-            ready_for = if service.ready.contains(member) { ready_for + 1 } else { 0 };
-            ready_for >= MIN_READY
+            let ready = service.ready.get(member);
+            ready.is_some_and(|ready| service.sim.now() >= ready.since + MIN_READY)
         })
     }
 
@@ -257,9 +276,9 @@ impl Service {
         }
     }
 
-    /// Returns whether the placement hash gives the member any child.
-    pub(super) fn has_share(&self, member: &str) -> bool {
-        self.owners.values().any(|it| it.last().unwrap().as_str() == member)
+    /// Returns how many children the placement hash gives the member.
+    pub(super) fn share(&self, member: &str) -> usize {
+        self.owners.values().filter(|it| it.last().unwrap().as_str() == member).count()
     }
 
     /// Returns the most moves that one child has made beyond those that joins and leaves require.

@@ -10,6 +10,9 @@ use pogo_core::runtime::{Child, ChildContext, Exit};
 use pogo_sim::kit::crash_member;
 use tokio::time::timeout;
 
+/// The longest time that a worker needs to notice a broken connection.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Release {
     Good,
@@ -18,6 +21,18 @@ pub(super) enum Release {
     Unhealthy,
     Returns,
     Aborts,
+    /// Each run is ready at once, and fails after this many seconds.
+    FailsAfter(u64),
+}
+
+impl Release {
+    /// Returns the fewest workers with which a member of this release must fail its trial in time.
+    pub(super) const fn telling_share(self) -> usize {
+        match self {
+            Self::Good | Self::Refused | Self::Hangs | Self::Aborts => 1,
+            Self::Unhealthy | Self::Returns | Self::FailsAfter(_) => 2,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,9 +100,14 @@ impl Child for Worker {
                 return Ok(());
             }
             Release::Aborts => crash_member(&cx.supervisor()?).await,
+            Release::FailsAfter(seconds) => {
+                cx.ready();
+                timeout(Duration::from_secs(seconds), cx.stopping()).await?;
+                return Ok(());
+            }
         }
 
-        while timeout(Duration::from_secs(3), cx.stopping()).await.is_err() {
+        while timeout(CHECK_INTERVAL, cx.stopping()).await.is_err() {
             if self.is_cut_off(tenant, member) {
                 return Err("the connection broke".into());
             }
