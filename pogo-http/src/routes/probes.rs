@@ -42,7 +42,8 @@ async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> 
     }
 }
 
-/// Like [`readyz`], but also requires that the member's trial is neither waiting nor failing.
+/// Like [`readyz`], but also requires that the member's trial is neither waiting nor failing. After a minute of
+/// success, the trial no longer matters.
 async fn rollout(api: State<Interface>) -> Result<&'static str, ApiError> {
     let ready = readyz(api.clone()).await?;
 

@@ -4,7 +4,8 @@
 //! records arrive in order, so an echo follows every announcement that its member made before it saw this one. Of two
 //! concurrent announcements, each holder therefore sees the other's before it acts.
 //!
-//! On a store, a replacement uses the same round trip to learn that every peer has seen its hold (R41).
+//! On a store, a replacement uses the same round trip to learn that every peer has seen its hold (R41). A trial uses it
+//! to learn that the reports of a witness are current (R31).
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,12 @@
 //! The trial of a process, and the judgement of older members (R31).
 
 use super::*;
-use crate::node::wire::{
-    TrialRecord,
-    TrialStage::{self, *},
+use crate::{
+    node::wire::{
+        TrialRecord,
+        TrialStage::{self, *},
+    },
+    placement::{Candidate, ChildKey, owner},
 };
 
 const LATER: u64 = u64::MAX;
@@ -29,6 +32,20 @@ fn halts(solo: &TestNode) -> bool {
 fn stage(solo: &mut TestNode) -> TrialStage {
     solo.advance(Duration::from_millis(250));
     solo.node.inspect().trial_stage()
+}
+
+/// Lets `b` echo every barrier round from now on.
+fn echo(solo: &mut TestNode) {
+    let asks = BTreeMap::<BootId, u64>::new();
+    let echoes = BTreeMap::from([(boot("a"), u64::MAX)]);
+    solo.owned("b", &OwnedKey::Barrier, Some(to_packed(&(asks, echoes)).unwrap()));
+}
+
+/// Returns the stage after `b` has confirmed the evidence.
+fn confirmed_stage(solo: &mut TestNode) -> TrialStage {
+    echo(solo);
+    solo.advance(Duration::from_secs(2));
+    stage(solo)
 }
 
 fn is_waiting(solo: &mut TestNode) -> bool {
@@ -127,7 +144,61 @@ fn trial_lasts_until_a_rejected_child_runs_elsewhere() {
     solo.exit(&child, ExitReason::Unstartable("no".to_owned()));
     assert!(is_waiting(&mut solo) && !halts(&solo));
     solo.report("b", &child, ReportPhase::Running);
-    assert!(!is_waiting(&mut solo) && halts(&solo));
+    assert_eq!((confirmed_stage(&mut solo), halts(&solo)), (Failing, true));
+}
+
+#[test]
+fn verdict_changes_only_after_two_seconds_and_an_echo_of_the_witness() {
+    let child = TestNode::child_of("a");
+    let mut solo = joined_later(&child);
+    take_over(&mut solo, &child);
+    reject(&mut solo, &child);
+
+    solo.advance(Duration::from_secs(2));
+    assert!(!solo.published.contains_key(&OwnedKey::Barrier.to_key()));
+    solo.advance(Duration::from_secs(20));
+    assert!(solo.published.contains_key(&OwnedKey::Barrier.to_key()));
+    assert!(is_waiting(&mut solo) && !halts(&solo));
+
+    echo(&mut solo);
+    assert_eq!((stage(&mut solo), halts(&solo)), (Failing, true));
+}
+
+#[test]
+fn fault_of_a_kind_needs_two_unwell_children() {
+    for (unhealthy, expected) in [(&["x"][..], Passing), (&["x", "y"][..], Failing)] {
+        let mut solo = TestNode::joining(&Config::default());
+        solo.event(membership::Event::Reset { rolled_back: false });
+        solo.join("b");
+        solo.upgrade("b");
+
+        // The member `b` keeps one child, and is thus a witness.
+        solo.learn_of_remote(spec(&TestNode::child_of("b")));
+        let share: Vec<_> = unhealthy.iter().map(|prefix| child_of_a(prefix)).collect();
+        for child in &share {
+            solo.learn_of_remote(spec(child));
+        }
+        solo.event(membership::Event::Synced);
+        solo.agree("b");
+
+        for child in &share {
+            take_over(&mut solo, child);
+            solo.ready(child);
+            let unhealthy = Some("no account".to_owned());
+            solo.input(Input::ChildHealth { child: id(child), run: solo.run_of(child), unhealthy });
+        }
+        assert_eq!(confirmed_stage(&mut solo), expected);
+    }
+}
+
+/// Returns an id with this prefix that `a` owns in a cluster of `a` and `b`.
+fn child_of_a(prefix: &str) -> String {
+    let names = ["a", "b"].map(|name| member_id(name).name);
+    let candidates = names.each_ref().map(|name| Candidate::new(name, 1));
+    let is_owned =
+        |id: &String| owner(ChildKey::new(id), &candidates).unwrap().name().as_str() == "a";
+
+    (0..1_000).map(|number| format!("{prefix}{number}")).find(is_owned).unwrap()
 }
 
 #[test]
@@ -160,7 +231,7 @@ fn witness_has_joined_earlier_or_has_no_fault() {
         (LATER, Some(Proven), (Failing, false)),
     ] {
         set_peer(&mut solo, joined_at, peer);
-        assert_eq!((stage(&mut solo), halts(&solo)), expected, "{joined_at} {peer:?}");
+        assert_eq!((confirmed_stage(&mut solo), halts(&solo)), expected, "{joined_at} {peer:?}");
     }
 }
 
@@ -170,12 +241,12 @@ fn verdict_stands_while_the_child_moves_and_ends_if_it_fails_elsewhere() {
     let mut solo = joined_later(&child);
     take_over(&mut solo, &child);
     reject(&mut solo, &child);
-    assert_eq!(stage(&mut solo), Failing);
+    assert_eq!(confirmed_stage(&mut solo), Failing);
 
     solo.report("b", &child, ReportPhase::Starting);
-    assert_eq!(stage(&mut solo), Failing);
+    assert_eq!(confirmed_stage(&mut solo), Failing);
     solo.report("b", &child, ReportPhase::Backoff { last: "no".to_owned() });
-    assert_eq!(stage(&mut solo), Inconclusive);
+    assert_eq!(confirmed_stage(&mut solo), Inconclusive);
 }
 
 #[test]
@@ -204,7 +275,7 @@ fn incompatible_child_halts_the_update_but_a_proven_member_stays_ready() {
 
     solo.advance(Duration::from_secs(60));
     reject(&mut solo, &child);
-    assert_eq!((stage(&mut solo), halts(&solo)), (Proven, true));
+    assert_eq!((confirmed_stage(&mut solo), halts(&solo)), (Proven, true));
 }
 
 #[test]

@@ -163,7 +163,7 @@ pub async fn rollout_problems(member: &Supervisor<()>) -> Result<Vec<RolloutProb
     member.read(move |node| node.rollout_problems()).await
 }
 
-/// Returns the stage of this process's trial.
+/// Returns the stage of this process's trial for the readiness probe. A process that has been ready for a minute counts as proven.
 ///
 /// # Errors
 /// Returns [`Stopped`] if the supervisor has stopped.
@@ -172,5 +172,5 @@ pub async fn rollout_problems(member: &Supervisor<()>) -> Result<Vec<RolloutProb
     reason = "a path is not generic over the lifetime"
 )]
 pub async fn trial_stage(member: &Supervisor<()>) -> Result<TrialStage, Stopped> {
-    member.read(move |node| node.trial_stage()).await
+    member.read(move |node| node.probe_stage()).await
 }

@@ -25,6 +25,11 @@ impl Inspect<'_> {
         self.node().rollout.trial.stage()
     }
 
+    /// Returns the stage that decides the readiness probe.
+    pub(crate) const fn probe_stage(self) -> TrialStage {
+        self.node().rollout.trial.probe_stage()
+    }
+
     /// Returns the problems of all members, sorted by name.
     pub(crate) fn rollout_problems(self) -> Vec<RolloutProblem> {
         let node = self.node();

@@ -4,7 +4,8 @@ use std::{cell::LazyCell, collections::BTreeMap};
 
 use super::{
     condition::{Condition, Survey, holder_in, instances},
-    joined_at, predates,
+    confirmation::MOST_WITNESSES,
+    joined_at, outages, predates,
     predecessors::KnownReasons,
     stage_of,
     trial::{Finding, Observation},
@@ -24,22 +25,29 @@ use crate::{
 /// The most characters of a child's error in the metadata record.
 const REASON_CHARS: usize = 1_000;
 
+/// The fewest unwell children that are a fault of their kind. A single child may have a problem of its own.
+const FEWEST_UNWELL: usize = 2;
+
 /// Reads the cluster state on behalf of this process's trial.
 #[derive(Clone, Copy)]
 pub(super) struct Observer<'a> {
     pub(super) node: &'a Node,
-    pub(super) me: &'a Member,
+    me: &'a Member,
 }
 
 /// The local baseline instances of one kind.
 #[derive(Default)]
 struct Tally<'a> {
-    first_unwell: Option<&'a Local>,
+    unwell: Vec<&'a Local>,
     is_any_well: bool,
     is_any_unknown: bool,
 }
 
 impl<'a> Observer<'a> {
+    pub(super) fn of(node: &'a Node) -> Option<Self> {
+        Some(Self { node, me: node.members.get(node.boot)? })
+    }
+
     pub(super) fn observe(self) -> Observation {
         let trial = &self.node.rollout.trial;
         if trial.is_proven() {
@@ -48,10 +56,15 @@ impl<'a> Observer<'a> {
 
         let mut finding =
             self.rejection_fault().or_stronger(self.kind_fault()).or_stronger(self.crash_fault());
+        if outages::upholds_verdict(self) {
+            finding = finding.or_stronger(Finding::Undecided);
+        }
 
-        // Without this check, a verdict that stands could leave no member ready.
+        // Without this check, a verdict that stands could leave no member ready. Witnesses that the store has evicted will return.
+        let session = &self.node.session;
+        let is_store_failing = outages::is_store_failing(self.node);
         let is_dismissed =
-            self.node.session.is_cordon_requested || self.witnesses().next().is_none();
+            session.is_cordon_requested || (self.witnesses().next().is_none() && !is_store_failing);
         if is_dismissed && finding != Finding::NoFault {
             finding = Finding::Unwitnessed;
         }
@@ -62,17 +75,37 @@ impl<'a> Observer<'a> {
             does_work: self
                 .local_baseline()
                 .any(|(_, it)| Condition::of_local(it) == Condition::Well),
+            // A store can stay full or read-only for hours, while pods are replaced.
+            is_store_unreachable: is_store_failing && !session.is_full && !session.is_read_only,
         }
     }
 
-    fn is_baseline(self, id: &ChildId, child: &Child) -> bool {
+    /// Returns the members of which one must confirm a finding. There are none unless it changes the verdict.
+    pub(super) fn confirming_witnesses(self, finding: &Finding) -> Vec<BootId> {
+        let has_verdict = self.node.rollout.trial.fault().is_some();
+        let is_dismissed = self.node.session.is_cordon_requested;
+
+        match finding {
+            Finding::Witnessed(_, witnesses) if !has_verdict => witnesses.clone(),
+            // A fault also disappears if the children stop because their lease cannot be renewed.
+            Finding::NoFault | Finding::Unwitnessed if has_verdict && !is_dismissed => {
+                self.witnesses().map(|member| member.info.id.boot).take(MOST_WITNESSES).collect()
+            }
+            Finding::NoFault
+            | Finding::Unwitnessed
+            | Finding::Undecided
+            | Finding::Witnessed(..) => Vec::new(),
+        }
+    }
+
+    pub(super) fn is_baseline(self, id: &ChildId, child: &Child) -> bool {
         predates(child, joined_at(self.me))
             && child.suspension() != Some(Suspension::Paused)
             && !self.node.rollout.unwell_at_join.contains(id)
             && !self.node.rollout.tentative.contains(id)
     }
 
-    fn local_baseline(self) -> impl Iterator<Item = (&'a Child, &'a Local)> {
+    pub(super) fn local_baseline(self) -> impl Iterator<Item = (&'a Child, &'a Local)> {
         self.node.children.local().filter_map(move |(id, child)| {
             let local = child.local().filter(|it| it.is_instance())?;
             let counts = self.is_baseline(id, child) && !child.is_rejected_by(self.node.boot);
@@ -103,18 +136,20 @@ impl<'a> Observer<'a> {
         self.node.members.iter().filter(move |it| self.is_witness(it))
     }
 
-    fn witness(self, boot: BootId) -> Option<&'a Member> {
+    pub(super) fn witness(self, boot: BootId) -> Option<&'a Member> {
         self.node.members.get(boot).filter(|it| self.is_witness(it))
     }
 
     /// Returns the finding for a fault that has these witnesses.
     fn judge(self, witnesses: impl Iterator<Item = &'a Member>, description: String) -> Finding {
-        match witnesses.map(|it| self.is_earlier(it)).max() {
-            Some(has_earlier_witness) => {
-                Finding::Witnessed(Fault { description, has_earlier_witness })
-            }
-            None => Finding::Unwitnessed,
-        }
+        let witnesses: BTreeMap<_, _> =
+            witnesses.map(|member| (member.info.id.boot, self.is_earlier(member))).collect();
+        let Some(&has_earlier_witness) = witnesses.values().max() else {
+            return Finding::Unwitnessed;
+        };
+
+        let fault = Fault { description, has_earlier_witness };
+        Finding::Witnessed(fault, witnesses.into_keys().take(MOST_WITNESSES).collect())
     }
 
     /// Finds the baseline children that this process rejects. Once it is proven, only incompatibilities count.
@@ -145,6 +180,9 @@ impl<'a> Observer<'a> {
             }
 
             match holder_in(Condition::Well, child, node.boot).and_then(|it| self.witness(it)) {
+                Some(_) if node.rollout.excused.contains(id) => {
+                    finding = finding.or_stronger(Finding::Unwitnessed);
+                }
                 Some(witness) => witnessed.push((id, reason, witness)),
                 None if self.is_on_its_way(child) => finding = Finding::Undecided,
                 None => finding = finding.or_stronger(Finding::Unwitnessed),
@@ -170,7 +208,7 @@ impl<'a> Observer<'a> {
         child.suspension().is_none() && !instances(child, self.node.boot).any(is_outcome)
     }
 
-    /// Finds a kind whose permanent baseline children are all unwell on this process.
+    /// Finds a kind that has several permanent baseline children on this process, all of which are unwell.
     fn kind_fault(self) -> Finding {
         let mut kinds = BTreeMap::<&Kind, Tally<'_>>::new();
         for (child, local) in self.local_baseline() {
@@ -181,18 +219,29 @@ impl<'a> Observer<'a> {
             let tally = kinds.entry(&local.spec().kind).or_default();
             match Condition::of_local(local) {
                 Condition::Well => tally.is_any_well = true,
-                Condition::Unwell => tally.first_unwell = tally.first_unwell.or(Some(local)),
+                Condition::Unwell => tally.unwell.push(local),
                 Condition::Unknown => tally.is_any_unknown = true,
             }
         }
 
         let survey = LazyCell::new(|| Survey::of(&self.node.children, self.node.boot));
-        let findings = kinds.into_iter().filter_map(|(kind, tally)| {
-            let first = tally.first_unwell.filter(|_| !tally.is_any_well)?;
+        let findings = kinds.into_iter().filter_map(|(kind, mut tally)| {
+            if tally.is_any_well || tally.unwell.is_empty() {
+                return None;
+            }
             if tally.is_any_unknown {
                 return Some(Finding::Undecided);
             }
+            if tally.unwell.len() < FEWEST_UNWELL {
+                return None;
+            }
 
+            tally.unwell.retain(|local| !self.node.rollout.excused.contains(&local.spec().id));
+            if tally.unwell.len() < FEWEST_UNWELL {
+                return Some(Finding::Unwitnessed);
+            }
+
+            let first = tally.unwell.first()?;
             let id = &first.spec().id;
             let reason = first.extras().unhealthy.clone().unwrap_or_else(|| first.failures().last());
             let description = format!(
@@ -231,17 +280,22 @@ impl<'a> Observer<'a> {
             || node
                 .children
                 .iter()
-                .any(|(id, child)| self.is_untried(child) && self.is_baseline(id, child))
+                .any(|(id, child)| self.is_untried(id, child) && self.is_baseline(id, child))
     }
 
-    fn is_untried(self, child: &Child) -> bool {
+    fn is_untried(self, id: &ChildId, child: &Child) -> bool {
         let node = self.node;
         if child.suspension().is_some() || child.is_temporary() {
             return false;
         }
         if child.is_rejected_by(node.boot) {
-            return self.is_on_its_way(child)
-                && holder_in(Condition::Well, child, node.boot).is_none();
+            // Only the retry of an excused rejection shows whether this process can run the child.
+            let awaits_retry = node.rollout.excused.contains(id)
+                && node.rejections.get(id) == Some(&Evidence::Run);
+
+            return awaits_retry
+                || (self.is_on_its_way(child)
+                    && holder_in(Condition::Well, child, node.boot).is_none());
         }
         if let Some(local) = child.local() {
             return local.is_unproven();

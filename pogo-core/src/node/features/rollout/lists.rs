@@ -45,6 +45,11 @@ impl WatchedLists {
         self.0.insert(set, Watch { changed, until: now + WATCH_TIME, failing: None });
     }
 
+    /// Ends the watches that have found nothing, because an outage would make all their children fail too.
+    pub(super) fn forget_unless_failing(&mut self) {
+        self.0.retain(|_, watch| watch.failing.is_some());
+    }
+
     pub(super) fn review(&mut self, children: &Children, me: BootId, now: Timestamp) {
         self.0.retain(|_, watch| watch.until > now);
 

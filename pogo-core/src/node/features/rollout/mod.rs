@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `trial`, `retries` | The state machines |
 //! | `condition`, `faults`, `predecessors` | The evidence for the trial |
+//! | `confirmation` | Delays a change of the verdict until a witness has responded |
+//! | `outages` | Discounts the evidence that an outage of all members has caused |
 //! | `relocation` | Rejects failing children, and executes the retries |
 //! | `only_child` | Lets the only child of a kind try other members |
 //! | `lists` | Watches the children that an agreed list has changed |
@@ -15,9 +17,11 @@
 #[cfg(feature = "runtime")]
 pub(crate) mod checks;
 pub(crate) mod condition;
+mod confirmation;
 mod faults;
 mod lists;
 mod only_child;
+mod outages;
 mod predecessors;
 mod relocation;
 mod retries;
@@ -27,11 +31,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use self::{
     condition::{Condition, Survey, holder_in},
+    confirmation::PendingChange,
     faults::Observer,
     lists::WatchedLists,
     only_child::TentativeRejections,
     retries::Retries,
-    trial::{Observation, Trial},
+    trial::{Finding, Observation, Trial},
 };
 pub(in crate::node) use self::{predecessors::before_departure, relocation::on_failure};
 #[cfg_attr(
@@ -69,6 +74,9 @@ pub(in crate::node) struct Rollout {
     /// The children of the first snapshot that are not part of the baseline.
     unwell_at_join: BTreeSet<ChildId>,
     trial: Trial,
+    pending_change: Option<PendingChange>,
+    /// The children whose latest failure on this member was part of an outage.
+    excused: BTreeSet<ChildId>,
     retries: Retries,
     /// These children are not part of the baseline either.
     tentative: TentativeRejections,
@@ -125,6 +133,7 @@ pub(in crate::node) fn request_review(node: &mut Node) {
     let is_settled = rollout.trial.is_proven()
         && node.rejections.is_empty()
         && rollout.trial.fault().is_none()
+        && rollout.pending_change.is_none()
         && rollout.retries.due_at().is_none()
         && rollout.lists.is_empty();
     if is_settled || rollout.is_review_requested || !node.session.is_live() {
@@ -145,12 +154,13 @@ pub(in crate::node) fn review(node: &mut Node) {
 
     let now = node.now.mono;
     relocation::retry_rejections(node);
+    if outages::is_store_failing(node) {
+        node.rollout.lists.forget_unless_failing();
+    }
     node.rollout.lists.review(&node.children, node.boot, now);
 
-    let Some(me) = node.members.get(node.boot) else { return };
-    let observation = Observer { node, me }.observe();
-    node.rollout.trial.observe(now, observation);
-    if verdict_of(me) != Some(&node.rollout.verdict()) {
+    advance_trial(node);
+    if node.members.get(node.boot).and_then(verdict_of) != Some(&node.rollout.verdict()) {
         node.refresh_metadata();
     }
 
@@ -159,6 +169,8 @@ pub(in crate::node) fn review(node: &mut Node) {
     let next_retry = rollout.retries.due_at().map(|at| at.max(next_poll));
     let deadlines = [
         rollout.trial.deadline(now),
+        rollout.pending_change.and_then(PendingChange::deadline),
+        outages::deadline(node),
         rollout.lists.deadline(),
         next_retry,
         only_child::deadline(node),
@@ -168,14 +180,31 @@ pub(in crate::node) fn review(node: &mut Node) {
     }
 }
 
+fn advance_trial(node: &mut Node) {
+    node.rollout.excused = Observer::of(node).map(outages::excused_children).unwrap_or_default();
+
+    let Some(observer) = Observer::of(node) else { return };
+    let mut observation = observer.observe();
+    let witnesses = observer.confirming_witnesses(&observation.finding);
+
+    if !confirmation::confirm(node, &witnesses) {
+        // The last verdict stands, even if it is `Waiting`.
+        observation.finding = Finding::Undecided;
+        observation.awaits_share = true;
+    }
+    node.rollout.trial.observe(node.now.mono, observation);
+}
+
 impl Inspect<'_> {
-    /// Returns whether this member is retrying its rejections, or may do so until `time`, which is at most 10 s ahead.
+    /// Returns whether this member is confirming a verdict or retrying its rejections, or may retry them until `time`, which is
+    /// at most 10 s ahead.
     #[doc(hidden)]
     pub fn retries_by(self, time: Timestamp) -> bool {
         let node = self.node();
         let is_unscheduled = || relocation::candidates(node).next().is_some();
 
         node.rollout.retries.due_at().map_or_else(is_unscheduled, |at| at <= time)
+            || node.rollout.pending_change.is_some()
             || only_child::deadline(node).is_some_and(|at| at <= time)
     }
 }

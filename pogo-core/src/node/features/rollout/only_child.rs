@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::relocation::LASTING_FAILURE;
+use super::{outages::has_store_failed_within, relocation::LASTING_FAILURE};
 use crate::{
     id::ChildId,
     node::{
@@ -51,15 +51,10 @@ pub(super) fn may_try_another_member(node: &Node, child: &Child) -> bool {
 
 /// Returns whether the store has worked during the failures. If not, it may be their cause, and a move may not complete.
 fn has_store_worked(node: &Node) -> bool {
-    let session = &node.session;
-    let is_store = session.capabilities.as_ref().is_some_and(|backend| backend.lease_ttl.is_some());
-    let has_just_recovered =
-        is_store && session.degraded_at.is_some_and(|at| node.now.mono.since(at) < LASTING_FAILURE);
-
     node.member_facts().can_store()
-        && !session.is_full
-        && !session.is_read_only
-        && !has_just_recovered
+        && !node.session.is_full
+        && !node.session.is_read_only
+        && !has_store_failed_within(node, LASTING_FAILURE)
 }
 
 /// Rejects a child whose run has just failed, if another member can take over.

@@ -23,6 +23,7 @@ const MOVE_WAIT: Duration = Duration::from_secs(60);
 
 /// Rejects a child whose run has failed, if it was being retried or may work on another member.
 pub(in crate::node) fn on_failure(node: &mut Node, id: &ChildId, reason: &ExitReason) {
+    node.rollout.excused.remove(id);
     let was_retried = node.rollout.retries.on_failure(id, node.now.mono);
     let Some(child) = node.children.get(id) else { return };
 
