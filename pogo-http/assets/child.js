@@ -162,7 +162,7 @@ export class ChildPage {
     if (child.finding?.schedule || child.spec?.args?.schedule || child.status.suspended === "paused") this.runs.follow(this.id);
   }
 
-  why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, stop_delay: delay, reports, history }) {
+  why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, stop_delay: delay, held_up_by: heldUpBy = [], reports, history }) {
     const list = (title, lines, tag = "ul") => (lines.length === 0 ? [] : [make("h4", "", title), make(tag, "", ...lines.map((line) => make("li", "", line)))]);
     id("child-why").replaceChildren(
       make("p", "", owner ? `Assigned to ${owner}.` : "No member is eligible to run this child."),
@@ -171,6 +171,7 @@ export class ChildPage {
       ...list("Ineligible members", excluded.map(([member, why]) => `${member} ${exclusion(why)}`)),
       ...list("Members that cannot run the child", rejected.map(([member, why]) => `${member}: ${why}`)),
       ...list("Delayed move", busyOn ? [`The child is busy on ${busyOn}.`] : delay ? [STOP_DELAYS[delay] ?? delay] : []),
+      ...list("Children of its group that the move waits for", heldUpBy),
       ...list("Instance status, by member", reports.map(([member, phase]) => `${member}: ${phase}`)),
       ...list("Recent history on the connected member", history.map((line) => line.replace(/^(\d+) ms:/, (_, ms) => `${dateTime(new Date(Number(ms)))}:`))),
     );

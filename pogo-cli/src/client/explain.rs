@@ -98,6 +98,8 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
     let delay = explanation.stop_delay.filter(|it| *it != pogo::StopDelay::Busy);
     section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
+    let siblings = explanation.held_up_by.iter().map(ToString::to_string);
+    section("children of its group that the move waits for", siblings.collect());
     section("alarm", explanation.alarm_at_ms.map(due_time).into_iter().collect());
     let unstable = explanation.on_probation.iter().map(ToString::to_string);
     section("members on probation after repeated crashes or stalls", unstable.collect());

@@ -1,6 +1,7 @@
 //! Tests of the test kit, which runs user-defined children in a simulated cluster.
 
 mod calls;
+mod groups;
 mod moves;
 mod on_demand;
 mod operations;

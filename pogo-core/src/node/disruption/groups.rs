@@ -19,9 +19,20 @@ pub(in crate::node) enum Condition {
     Ready {
         holder: BootId,
         is_announced: bool,
+        on_drain: OnDrain,
     },
     /// The child is starting or moving.
     Down,
+}
+
+/// What a drain of this member does with a ready child.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum OnDrain {
+    /// The child is temporary, or runs on another member.
+    Stays,
+    Moves,
+    /// No other member can run the child.
+    Stops,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -33,15 +44,23 @@ struct Group {
     holders: BTreeMap<BootId, usize>,
     /// The local children that wait for a place in the budget.
     waiting: BTreeSet<ChildId>,
+    /// The number of local children that a drain would move, and whose stop is not announced yet.
+    movable: usize,
+    /// The local children that no other member can run, and that wait for the others to move.
+    stranded: BTreeSet<ChildId>,
 }
 
 impl Group {
     fn add(&mut self, id: &ChildId, condition: Condition) {
         self.size += 1;
-        let Condition::Ready { holder, is_announced } = condition else { return self.down += 1 };
+        let Condition::Ready { holder, is_announced, on_drain } = condition else {
+            return self.down += 1;
+        };
         *self.holders.entry(holder).or_default() += 1;
         if is_announced {
             self.announced.insert(id.clone());
+        } else if on_drain == OnDrain::Moves {
+            self.movable += 1;
         }
     }
 
@@ -49,7 +68,12 @@ impl Group {
         self.size -= 1;
         self.announced.remove(id);
         self.waiting.remove(id);
-        let Condition::Ready { holder, .. } = condition else { return self.down -= 1 };
+        self.stranded.remove(id);
+
+        let Condition::Ready { holder, is_announced, on_drain } = condition else {
+            return self.down -= 1;
+        };
+        self.movable -= usize::from(!is_announced && on_drain == OnDrain::Moves);
         match self.holders.get_mut(&holder) {
             Some(count) if *count > 1 => *count -= 1,
             Some(_) | None => drop(self.holders.remove(&holder)),
@@ -58,6 +82,11 @@ impl Group {
 
     fn free_places(&self) -> usize {
         disruption_budget(self.size).saturating_sub(self.down + self.announced.len())
+    }
+
+    /// Returns whether the moves need the whole budget. A stranded child never returns its place, so it takes one last.
+    fn needs_stranded_children(&self) -> bool {
+        self.free_places() <= self.movable
     }
 }
 
@@ -116,6 +145,24 @@ impl Groups {
         Some(rule::Group { size: group.size, down: group.down, announced, preceding, announcement })
     }
 
+    /// Returns whether a child that no other member can run must keep running while its group moves.
+    pub(in crate::node) fn needs_stranded_child(&self, id: &ChildId) -> bool {
+        self.group_of(id).is_some_and(Group::needs_stranded_children)
+    }
+
+    /// Iterates over the other children of the same group, in no particular order. Scans all groups.
+    pub(in crate::node) fn siblings(
+        &self,
+        id: &ChildId,
+    ) -> impl Iterator<Item = (&ChildId, Condition)> {
+        let own_group = self.entries.get(id).map(|(name, _)| name);
+
+        self.entries
+            .iter()
+            .filter(move |(other, (name, _))| Some(name) == own_group && *other != id)
+            .map(|(other, (_, condition))| (other, *condition))
+    }
+
     /// Iterates over the members that have a ready child of the same group.
     pub(in crate::node) fn holders(&self, id: &ChildId) -> impl Iterator<Item = BootId> {
         self.group_of(id).into_iter().flat_map(|group| group.holders.keys().copied())
@@ -123,7 +170,12 @@ impl Groups {
 
     /// Queues a local child until its group has a free place.
     pub(in crate::node) fn enqueue(&mut self, id: &ChildId) {
-        if let Some(group) = self.entries.get(id).and_then(|(name, _)| self.by_name.get_mut(name)) {
+        let Some((name, condition)) = self.entries.get(id) else { return };
+        let Some(group) = self.by_name.get_mut(name) else { return };
+
+        if matches!(condition, Condition::Ready { on_drain: OnDrain::Stops, .. }) {
+            group.stranded.insert(id.clone());
+        } else {
             group.waiting.insert(id.clone());
         }
     }
@@ -138,8 +190,11 @@ impl Groups {
         if !affected.is_empty() && !group.waiting.is_empty() {
             self.changed.insert(Arc::clone(&name));
         }
-        let mine = Condition::Ready { holder: me, is_announced: true };
-        let is_mine = |id: &&ChildId| self.entries.get(*id).is_some_and(|(_, it)| *it == mine);
+        if !group.needs_stranded_children() {
+            affected.extend(std::mem::take(&mut group.stranded));
+        }
+
+        let is_mine = |id: &&ChildId| matches!(self.entries.get(*id), Some((_, Condition::Ready { holder, .. })) if *holder == me);
         affected.extend(group.announced.iter().filter(is_mine).cloned());
         if group.size == 0 {
             self.by_name.remove(&name);

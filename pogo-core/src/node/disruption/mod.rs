@@ -20,7 +20,7 @@ pub use self::rule::StopDelay;
 use self::{barrier::Barrier, groups::Groups, reservations::Reservations};
 pub(super) use self::{
     barrier::BarrierRecord,
-    groups::Condition,
+    groups::{Condition, OnDrain},
     rule::{Announcement, Facts, Requests, Stage, Storage, Verdict, decide},
 };
 use super::{Feature, cluster::Members};

@@ -51,6 +51,8 @@ pub(in crate::node) struct Facts {
     pub(in crate::node) storage: Storage,
     /// The `spread` group, if the stop would take a ready child from one.
     pub(in crate::node) group: Option<Group>,
+    /// Whether the child would get no successor, while other children of its group have yet to move.
+    pub(in crate::node) is_needed_by_group: bool,
     pub(in crate::node) requests: Requests,
 }
 
@@ -126,6 +128,9 @@ pub(in crate::node) fn decide(facts: &Facts) -> Verdict {
     if facts.storage == Storage::Failing {
         return wait(Stage::Waiting, StopDelay::Storage);
     }
+    if facts.is_needed_by_group {
+        return wait(Stage::Waiting, StopDelay::Group);
+    }
     if let Some(verdict) = facts.group.and_then(wait_for_group) {
         return verdict;
     }
@@ -165,6 +170,7 @@ mod tests {
         is_requested: true,
         storage: Storage::Available,
         group: None,
+        is_needed_by_group: false,
         requests: Requests::Answered,
     };
 
@@ -181,6 +187,7 @@ mod tests {
             (Facts { storage: Storage::Failing, ..FREE }, StopDelay::Storage),
             (Facts { storage: Storage::Congested, ..FREE }, StopDelay::Backlog),
             (in_group(3, [1, 0, 0], Announcement::Seen), StopDelay::Group),
+            (Facts { is_needed_by_group: true, ..FREE }, StopDelay::Group),
             (Facts { is_requested: false, ..FREE }, StopDelay::MoveLimit),
         ] {
             let verdict = decide(&facts);

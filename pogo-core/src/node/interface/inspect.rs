@@ -408,6 +408,9 @@ pub struct Explanation {
     /// Why the child has not been stopped yet, if it has to move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_delay: Option<StopDelay>,
+    /// The children that must be ready elsewhere first, if the stop waits for the child's `spread` group. At most ten are listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_up_by: Vec<ChildId>,
     /// The due time of the child's alarm, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm_at_ms: Option<u64>,

@@ -2,15 +2,19 @@
 
 use super::listing::Inspect;
 use crate::{
-    id::{ChildId, MemberName},
+    id::{BootId, ChildId, MemberName},
     membership::{Durability, MemberStatus},
     node::{
-        Exclusion, Explanation, LeavePlan, Node, StopDelay, cluster::Member, wire::ReportPhase,
+        Exclusion, Explanation, LeavePlan, Node, StopDelay, child::Child, cluster::Member,
+        disruption::Condition, wire::ReportPhase,
     },
     placement::{ChildKey, owner, ranked},
     spec::{ChildSpec, Exclusivity},
     time::WallTime,
 };
+
+/// The most children that an explanation names as the cause of a group's delay.
+const MOST_SIBLINGS: usize = 10;
 
 impl Inspect<'_> {
     /// Explains a child's placement, or returns `None` if it is not listed.
@@ -92,6 +96,7 @@ impl Node {
             busy_on: busy.and_then(|(holder, _)| self.members.name(holder)).cloned(),
             alarm_at_ms: child.latest_alarm().at.map(WallTime::as_millis),
             stop_delay: delayed.map(|(_, delay)| delay),
+            held_up_by: self.delaying_siblings(id, delayed),
             reports,
             history: child
                 .detail()
@@ -100,6 +105,34 @@ impl Node {
                 .map(|(wall, what)| format!("{} ms: {what}", wall.as_millis()))
                 .collect(),
         })
+    }
+
+    /// Returns the children for which a delayed stop waits, if its reason is the group.
+    fn delaying_siblings(
+        &self,
+        id: &ChildId,
+        delayed: Option<(BootId, StopDelay)>,
+    ) -> Vec<ChildId> {
+        let Some((own_holder, StopDelay::Group)) = delayed else { return Vec::new() };
+        let has_owner = |id| self.children.get(id).and_then(Child::owner).is_some();
+
+        let mut siblings = Vec::new();
+        for (sibling, condition) in self.disruptions.groups.siblings(id) {
+            let is_delaying = match condition {
+                Condition::Down | Condition::Ready { is_announced: true, .. } => true,
+                // A child that no other member can run also waits for the moves that have yet to begin.
+                Condition::Ready { holder, .. } => {
+                    holder == own_holder && !has_owner(id) && has_owner(sibling)
+                }
+            };
+            if is_delaying {
+                siblings.push(sibling.clone());
+            }
+        }
+
+        siblings.sort_unstable();
+        siblings.truncate(MOST_SIBLINGS);
+        siblings
     }
 
     fn plan_leave(&self, name: &MemberName) -> Option<LeavePlan> {

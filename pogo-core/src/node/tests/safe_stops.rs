@@ -14,6 +14,10 @@ fn delay(solo: &TestNode, child: &str) -> Option<StopDelay> {
     solo.node.inspect().explain(&id(child)).unwrap().stop_delay
 }
 
+fn held_up_by(solo: &TestNode, child: &str) -> Vec<ChildId> {
+    solo.node.inspect().explain(&id(child)).unwrap().held_up_by
+}
+
 /// Returns a node with a stateful child that `b` has just requested.
 fn requested(config: &Config) -> (TestNode, String) {
     let mut solo = TestNode::with(config);
@@ -141,11 +145,23 @@ fn group_moves_one_child_until_its_successor_is_ready() {
     solo.exit("x", ExitReason::Normal);
     solo.report("b", "x", ReportPhase::Starting);
     solo.advance(Duration::from_secs(20));
-    assert_eq!(solo.stopped.len(), 1);
+    assert_eq!((solo.stopped.len(), held_up_by(&solo, "y")), (1, vec![id("x")]));
     solo.report("b", "x", ReportPhase::Running);
     assert_eq!(solo.stopped.len(), 1, "`b` has not seen the announcement yet");
     echo_announcements(&mut solo);
     assert_eq!(solo.stopped.len(), 2);
+}
+
+#[test]
+fn child_that_no_other_member_can_run_stops_after_its_group_has_moved() {
+    let mut solo = draining_group();
+    solo.owned("b", &OwnedKey::Rejection(id("y")), Some(to_packed(&"no directory").unwrap()));
+    solo.exit("x", ExitReason::Normal);
+    solo.report("b", "x", ReportPhase::Starting);
+    assert_eq!((solo.stopped.len(), held_up_by(&solo, "y")), (1, vec![id("x")]));
+
+    solo.report("b", "x", ReportPhase::Running);
+    assert_eq!((solo.stopped.len(), held_up_by(&solo, "y")), (2, vec![]));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::{
     node::{
         Feature,
         child::{Child, ChildView, Local, MemberFacts},
-        disruption::{Announcement, Condition, Facts, Requests, Stage, Storage, decide},
+        disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
         wire::{REPEATED_FAILURE, Report, ReportPhase},
     },
     spec::Handover,
@@ -28,9 +28,8 @@ pub(in crate::node) enum Move {
 pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -> Option<Facts> {
     let member = view.member;
     let local = view.child.local()?;
-    let takes_from_group = matches!(mv, Move::Awaited | Move::Requested(_))
-        && local.is_running()
-        && local.spec().handover == Handover::StopFirst;
+    let interrupts_service = local.is_running() && local.spec().handover == Handover::StopFirst;
+    let takes_from_group = interrupts_service && matches!(mv, Move::Awaited | Move::Requested(_));
     let group = || member.disruptions.groups.facts(view.id, announcement(view, stop));
     let has_requests = member.config.await_requests && local.run().is_some();
     Some(Facts {
@@ -43,6 +42,9 @@ pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -
             storage(member, local)
         },
         group: takes_from_group.then(group).flatten(),
+        is_needed_by_group: interrupts_service
+            && mv == Move::NobodyEligible
+            && member.disruptions.groups.needs_stranded_child(view.id),
         requests: if has_requests { stop.requests } else { Requests::Answered },
     })
 }
@@ -81,6 +83,7 @@ pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> b
         storage: storage(member, local),
         // No caller needs the child, so its group loses nothing.
         group: None,
+        is_needed_by_group: false,
         requests: Requests::Answered,
     };
     member.members.all_support(Feature::Suspension) && decide(&facts).stage == Stage::Stopping
@@ -90,14 +93,17 @@ pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> b
 pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Condition> {
     let local = child.local();
     if let Some(local) = local.filter(|it| it.is_running()) {
-        return Some(Condition::Ready {
-            holder: me,
-            is_announced: local.hold.pending_stop().is_announced,
-        });
+        let is_announced = local.hold.pending_stop().is_announced;
+        let on_drain = match child.owner() {
+            _ if child.is_temporary() => OnDrain::Stays,
+            Some(_) => OnDrain::Moves,
+            None => OnDrain::Stops,
+        };
+        return Some(Condition::Ready { holder: me, is_announced, on_drain });
     }
     if let Some(seen) = child.reports().find(|it| it.is_running()) {
         let is_announced = seen.report.stop().is_announced;
-        return Some(Condition::Ready { holder: seen.by, is_announced });
+        return Some(Condition::Ready { holder: seen.by, is_announced, on_drain: OnDrain::Stays });
     }
     let is_broken = local.is_some_and(|it| is_broken(&it.to_report(None, None)))
         || child.reports().any(|it| is_broken(&it.report));
