@@ -10,6 +10,8 @@ pub mod codec;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod fuzz;
+#[doc(hidden)]
+pub mod guardian;
 mod history;
 #[cfg(feature = "runtime")]
 mod host;

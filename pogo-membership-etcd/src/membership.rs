@@ -74,6 +74,8 @@ impl Membership for EtcdMembership {
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk);
         capabilities.dumps = true;
         capabilities.expels = true;
+        capabilities.failover =
+            self.config.calls.as_ref().and_then(|calls| calls.effective_failover(self.config.ttl));
         capabilities
     }
 

@@ -34,6 +34,7 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `compact=10m` | Discards history of this age, on the whole server. Off by default |
 /// | `quota=2GiB` | The quota of servers before version 3.6, for the warning that the store is filling |
 /// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
 /// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
@@ -224,7 +225,7 @@ mod tests {
             (
                 "etcd://a?tll=5s",
                 "expected one of: cluster, name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
-                 psk, calls_key, advertise, calls_advertise, calls_legacy_handshake, calls_trust, expel",
+                 psk, calls_key, advertise, calls_advertise, calls_legacy_handshake, calls_trust, expel, failover",
             ),
             ("redis://a", "expected one of: etcd, etcds"),
         ] {

@@ -65,6 +65,8 @@ impl Membership for PostgresMembership {
         capabilities.rows = true;
         capabilities.dumps = true;
         capabilities.expels = true;
+        capabilities.failover =
+            self.config.calls.as_ref().and_then(|calls| calls.effective_failover(self.config.ttl));
         capabilities
     }
 

@@ -76,6 +76,8 @@ impl Membership for RedisMembership {
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability);
         capabilities.dumps = true;
         capabilities.expels = true;
+        capabilities.failover =
+            self.config.calls.as_ref().and_then(|calls| calls.effective_failover(self.config.ttl));
         capabilities
     }
 

@@ -48,6 +48,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. Defaults to 0 |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
 /// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
 /// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |

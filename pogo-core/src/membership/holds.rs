@@ -44,6 +44,22 @@ pub trait Holds: Debug + Send + Sync + 'static {
     /// If the future is dropped, the session may still be ended.
     async fn expel(&self, member: &MemberId, counter: u64)
     -> Result<ExpelOutcome, MembershipError>;
+
+    /// Returns the status of this member's hold, if it has `failover`. A store keeps the default.
+    #[cfg(feature = "runtime")]
+    fn status(&self) -> Option<HoldStatus> {
+        None
+    }
+}
+
+/// What an operator needs to know about a member's hold.
+#[cfg(feature = "runtime")]
+#[derive(Debug, Clone, Default)]
+pub struct HoldStatus {
+    /// The age of the hold at each renewal.
+    pub ages: crate::runtime::Histogram,
+    /// The reason why a failover of this member would wait for its lease, if any.
+    pub obstacle: Option<&'static str>,
 }
 
 /// The time by which a member's strict runs must have ended, unless its hold is renewed.

@@ -56,6 +56,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `passfile`, `require_auth`, `requirepeer`, `service`, `sslcrl`, `sslcrldir`, `sslpassword` | Refused unless empty |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
 /// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |

@@ -4,6 +4,7 @@
 //! anonymous request   1   callee's boot id
 //! named request       2   callee's boot id   caller's boot id
 //! watch request       3   callee's boot id   caller's boot id
+//! hold request        4   callee's boot id   caller's boot id
 //! response            one byte
 //! ```
 //!
@@ -38,6 +39,8 @@ const ANONYMOUS: u8 = 1;
 pub(super) const NAMED: u8 = 2;
 /// Sent only to a member that has announced the feature.
 const WATCH: u8 = 3;
+/// Releases up to 0.7.0 answer it with `UNKNOWN`.
+const HOLD: u8 = 4;
 
 const ACCEPTED: u8 = 0;
 /// The response to an unknown type of request, and the only refusal of an anonymous one.
@@ -86,6 +89,18 @@ impl Caller {
         }
     }
 
+    /// Opens a stream to a guardian. Fails with `Unsupported` if the release of `callee` cannot be one.
+    pub(super) async fn hold(&self, address: &str, callee: BootId) -> io::Result<Stream> {
+        let key = self.roster.key_of(callee).map(|(key, _)| key);
+
+        let mut stream = self.credentials.dial(address, key).await?;
+        match self.request(&mut stream, HOLD, callee).await? {
+            ACCEPTED => Ok(Box::new(stream)),
+            UNKNOWN => Err(io::ErrorKind::Unsupported.into()),
+            response => Err(describe_refusal(response)),
+        }
+    }
+
     async fn request(
         &self,
         stream: &mut SecureStream,
@@ -114,6 +129,7 @@ fn describe_refusal(response: u8) -> io::Error {
 enum Purpose {
     Calls,
     Watch,
+    Hold,
 }
 
 /// An authenticated connection whose request has been read.
@@ -133,13 +149,17 @@ impl Request {
         let to = BootId::from_random(stream.read_u128_le().await?);
 
         let caller = match request_type {
-            NAMED | WATCH => Some(BootId::from_random(stream.read_u128_le().await?)),
+            NAMED | WATCH | HOLD => Some(BootId::from_random(stream.read_u128_le().await?)),
             // Any process can create a key pair, so its owner must be a listed member.
             ANONYMOUS if key.is_none() => None,
             _ => return Err(refuse(stream, UNKNOWN, "the request is invalid").await),
         };
 
-        let purpose = if request_type == WATCH { Purpose::Watch } else { Purpose::Calls };
+        let purpose = match request_type {
+            WATCH => Purpose::Watch,
+            HOLD => Purpose::Hold,
+            _ => Purpose::Calls,
+        };
         Ok(Self { stream, to, purpose, caller, key })
     }
 }
@@ -173,10 +193,28 @@ impl Callee {
 impl Callees {
     /// Returns the incoming streams of `member`. Replaces its earlier registration.
     pub(super) fn register(&self, member: BootId, roster: Arc<Roster>) -> mpsc::Receiver<Incoming> {
+        self.accept(member, Purpose::Calls, roster)
+    }
+
+    /// Returns the streams of the members that want `member` as their guardian.
+    pub(super) fn accept_holders(
+        &self,
+        member: BootId,
+        roster: Arc<Roster>,
+    ) -> mpsc::Receiver<Incoming> {
+        self.accept(member, Purpose::Hold, roster)
+    }
+
+    fn accept(
+        &self,
+        member: BootId,
+        purpose: Purpose,
+        roster: Arc<Roster>,
+    ) -> mpsc::Receiver<Incoming> {
         let (streams, receiver) = mpsc::channel(BACKLOG);
         let destination = Destination::Member(streams);
 
-        self.insert(member, Purpose::Calls, Callee { roster, destination });
+        self.insert(member, purpose, Callee { roster, destination });
         receiver
     }
 

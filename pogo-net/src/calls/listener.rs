@@ -46,8 +46,8 @@ impl Listener {
     /// Returns the listener for these settings, starting it if needed. May fail while a previous
     /// listener on the port is still closing.
     pub(super) fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Self>> {
-        // Scopes that differ only in this setting share a port.
-        let config = &config.clone().expel(true);
+        // Scopes that differ only in these settings share a port.
+        let config = &CallsConfig { expels: true, failover: None, ..config.clone() };
         let mut open = lock(OPEN.get_or_init(Mutex::default));
         open.retain(|it| it.listener.strong_count() > 0);
         let is_same = |it: &&Shared| {

@@ -26,6 +26,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    ops::RangeInclusive,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -50,6 +51,7 @@ use self::{
     roster::Roster,
     watch::{
         Watch,
+        hold::{HoldSettings, HoldTasks},
         view::{self, SharedView, View},
     },
 };
@@ -63,6 +65,10 @@ const CLOSES_WITHIN: Duration = Duration::from_millis(400);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The lease period that is assumed for a backend that does not state its own.
 const DEFAULT_TTL: Duration = Duration::from_secs(15);
+/// The valid values of `failover`.
+const FAILOVER: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
+const FAILOVER_NEEDS_EXPULSION: &str = "`failover` does not work with `expel=no`, which is the default for agents outside \
+    Linux: set `expel=yes`, or remove `failover`";
 
 /// The default port for calls.
 pub const PORT: u16 = 7947;
@@ -91,6 +97,7 @@ pub struct CallsConfig {
     trusts_store: bool,
     legacy_handshake: bool,
     expels: bool,
+    failover: Option<Duration>,
     advertise: Option<HostPort<PORT>>,
 }
 
@@ -112,6 +119,12 @@ pub enum CallsConfigError {
     Advertise {
         /// The invalid address.
         address: String,
+    },
+    /// The failover time is out of range.
+    #[error("invalid `failover` {given:?}: must be between {:?} and {:?}", FAILOVER.start(), FAILOVER.end())]
+    Failover {
+        /// The invalid time.
+        given: Duration,
     },
 }
 
@@ -159,6 +172,7 @@ impl CallsConfig {
             trusts_store: false,
             legacy_handshake: true,
             expels: true,
+            failover: None,
             advertise: None,
         }
     }
@@ -190,6 +204,28 @@ impl CallsConfig {
     pub const fn expel(mut self, is_enabled: bool) -> Self {
         self.expels = is_enabled;
         self
+    }
+
+    /// Sets the time after a kill, a freeze or the loss of its machine within which this member's children run elsewhere, as with
+    /// `failover=F`. A time that is not below the backend's `ttl` has no effect.
+    ///
+    /// The member's singletons may restart if it stalls or is isolated for more than 40 % of this time. A join fails if
+    /// [`expel`](Self::expel) is `false`.
+    ///
+    /// # Errors
+    /// Returns [`CallsConfigError::Failover`] unless `within` is between 2 s and 60 s.
+    pub fn failover(mut self, within: Duration) -> Result<Self, CallsConfigError> {
+        if !FAILOVER.contains(&within) {
+            return Err(CallsConfigError::Failover { given: within });
+        }
+        self.failover = Some(within);
+        Ok(self)
+    }
+
+    /// Returns the value for `Capabilities::failover`. Reserved for Pogo's own backends.
+    #[doc(hidden)]
+    pub fn effective_failover(&self, ttl: Duration) -> Option<Duration> {
+        self.failover.filter(|failover| *failover < ttl)
     }
 
     /// Sets the host name or IP address that other members connect to, if it differs from the
@@ -224,8 +260,8 @@ pub struct CallEndpoint {
     listener: Option<(Arc<Listener>, Option<HostPort<PORT>>, Vec<String>)>,
     roster: Arc<Roster>,
     view: SharedView,
-    /// Whether the member watches others, and is watched.
-    is_on_ring: bool,
+    /// Set if the member watches others, and is watched.
+    ring: Option<HoldSettings>,
 }
 
 impl Calls {
@@ -248,7 +284,8 @@ impl Calls {
     /// error that names the missing settings. `ttl` is the store's lease period.
     ///
     /// # Errors
-    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound.
+    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config` has
+    /// [`failover`](CallsConfig::failover) but does not [expel](CallsConfig::expel).
     ///
     /// # Cancel safety
     /// A port that is already bound stays open for the next attempt.
@@ -259,6 +296,11 @@ impl Calls {
         servers: &[String],
         ttl: Duration,
     ) -> Result<CallEndpoint, MembershipError> {
+        if config.is_some_and(|config| config.failover.is_some() && !config.expels) {
+            let reason = FAILOVER_NEEDS_EXPULSION.to_owned();
+            return Err(MembershipError::Misconfigured { backend: self.backend, reason });
+        }
+
         let member = (join.cluster.clone(), join.scope.clone(), join.boot);
         let new_roster = || (Arc::new(Roster::new(ttl)), View::shared(ttl));
         let (roster, view) = lock(&self.rosters).entry(member).or_insert_with(new_roster).clone();
@@ -270,16 +312,17 @@ impl Calls {
             published_key::append(&mut join.metadata, &key);
         }
 
-        let is_on_ring = config.is_some_and(|it| it.expels);
-        view::advertise(&mut join.metadata, is_on_ring);
-        Ok(CallEndpoint { is_on_ring, ..endpoint })
+        let on_ring = config.filter(|config| config.expels);
+        let ring = on_ring.map(|config| HoldSettings::new(join, config.effective_failover(ttl)));
+        view::advertise(&mut join.metadata, ring.is_some());
+        Ok(CallEndpoint { ring, ..endpoint })
     }
 
     /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover.
     ///
     /// # Errors
     /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config`
-    /// [trusts the store](CallsConfig::trust_store).
+    /// [trusts the store](CallsConfig::trust_store) or has [`failover`](CallsConfig::failover).
     ///
     /// # Cancel safety
     /// A port that is already bound stays open for the next attempt.
@@ -293,6 +336,11 @@ impl Calls {
             let reason =
                 "this backend cannot publish keys: set `calls_key`, and omit `calls_trust`"
                     .to_owned();
+            return Err(MembershipError::Misconfigured { backend: self.backend, reason });
+        }
+        if config.is_some_and(|config| config.failover.is_some()) {
+            let reason =
+                "this backend does not support `failover`: shorten `ttl` instead".to_owned();
             return Err(MembershipError::Misconfigured { backend: self.backend, reason });
         }
 
@@ -310,7 +358,7 @@ impl Calls {
     ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
         let Some(mut config) = config.cloned() else {
-            return Ok(CallEndpoint { backend, listener: None, roster, view, is_on_ring: false });
+            return Ok(CallEndpoint { backend, listener: None, roster, view, ring: None });
         };
 
         if config.is_auto {
@@ -322,7 +370,7 @@ impl Calls {
         })?;
 
         let listener = Some((listener, config.advertise, servers.to_vec()));
-        Ok(CallEndpoint { backend, listener, roster, view, is_on_ring: false })
+        Ok(CallEndpoint { backend, listener, roster, view, ring: None })
     }
 
     /// Returns the cluster's listener. Replaces it if the automatic address has changed, for example
@@ -369,9 +417,12 @@ impl CallEndpoint {
         self.view.send_modify(View::begin_session);
 
         // Watchers dial as soon as the address is published.
-        let listener = self.listener.as_ref().filter(|_| self.is_on_ring);
+        let listener = self.listener.as_ref().filter(|_| self.ring.is_some());
         let watch =
             listener.and_then(|(it, ..)| Watch::start(&session, it, &self.roster, &self.view));
+        let hold = listener.zip(self.ring.as_ref()).and_then(|((listener, ..), settings)| {
+            HoldTasks::start(&session, listener, &self.roster, &self.view, settings)
+        });
 
         let view = self.view.clone();
         let events = session.events.map(move |mut event| {
@@ -380,7 +431,8 @@ impl CallEndpoint {
         });
 
         session.events = Box::pin(Feed::new(events.boxed(), Arc::clone(&self.roster)));
-        session.presence = CallPresence::over(session.presence, &session.me, self, watch).await?;
+        session.presence =
+            CallPresence::over(session.presence, &session.me, self, watch, hold).await?;
         Ok(session)
     }
 

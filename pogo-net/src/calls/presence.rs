@@ -35,7 +35,7 @@ use super::{
     listener::Listener,
     lock,
     roster::Roster,
-    watch::{Watch, view::SharedView},
+    watch::{Watch, hold::HoldTasks, view::SharedView},
 };
 
 /// Interval between checks for a change of the local address.
@@ -56,6 +56,7 @@ pub(super) struct CallPresence {
     store: Arc<dyn Presence>,
     backend: &'static str,
     boot: BootId,
+    hold: Option<HoldTasks>,
     listener: Option<Arc<Listener>>,
     roster: Arc<Roster>,
     cache: Arc<AddressCache>,
@@ -73,6 +74,7 @@ impl CallPresence {
         me: &MemberId,
         endpoint: CallEndpoint,
         ring: Option<Watch>,
+        hold: Option<HoldTasks>,
     ) -> Result<Arc<dyn Presence>, MembershipError> {
         let CallEndpoint { backend, listener, roster, view, .. } = endpoint;
         let mut watcher = None;
@@ -95,6 +97,7 @@ impl CallPresence {
             store,
             backend,
             boot: me.boot,
+            hold,
             listener: open,
             roster,
             cache,
@@ -211,7 +214,7 @@ impl Presence for CallPresence {
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {
-        self.store.holds()
+        self.hold.as_ref().map(|tasks| Arc::clone(&tasks.holds)).or_else(|| self.store.holds())
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -1,14 +1,14 @@
 //! Parses the call settings in a backend URL.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
 
-use super::{CallsConfig, PORT};
+use super::{CallsConfig, FAILOVER, FAILOVER_NEEDS_EXPULSION, PORT};
 use crate::parameter::Parameter;
 
 /// The raw URL parameters `calls`, `psk` (or `calls_key`), `advertise` (or `calls_advertise`),
-/// `calls_legacy_handshake`, `calls_trust` and `expel`.
+/// `calls_legacy_handshake`, `calls_trust`, `expel` and `failover`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallsUrl {
     calls: Option<String>,
@@ -17,6 +17,7 @@ pub struct CallsUrl {
     legacy_handshake: Result<Option<bool>, BackendError>,
     trusts_store: Result<Option<bool>, BackendError>,
     expels: Result<Option<bool>, BackendError>,
+    failover: Result<Option<Duration>, BackendError>,
 }
 
 impl CallsUrl {
@@ -29,6 +30,7 @@ impl CallsUrl {
             legacy_handshake: url.choice("calls_legacy_handshake", &[("yes", true), ("no", false)]),
             trusts_store: url.choice("calls_trust", &[("store", true)]),
             expels: url.choice("expel", &[("yes", true), ("no", false)]),
+            failover: url.failover(*FAILOVER.start()),
         }
     }
 
@@ -42,6 +44,7 @@ impl CallsUrl {
         let advertise = self.advertise?;
         let trusts_store = self.trusts_store?.is_some();
         let expels = self.expels?;
+        let failover = self.failover?;
         let legacy_handshake = self.legacy_handshake?;
         if legacy_handshake.is_some() && key.is_none() {
             return Err(setting(&"`calls_legacy_handshake` needs `calls_key` or `psk`"));
@@ -50,6 +53,7 @@ impl CallsUrl {
         let Some(calls) = self.calls else {
             let dependent = key.or(advertise).map(|it| it.name);
             let dependent = dependent.or_else(|| (expels == Some(true)).then_some("expel"));
+            let dependent = dependent.or_else(|| failover.map(|_| "failover"));
             return match dependent.or_else(|| trusts_store.then_some("calls_trust")) {
                 None => Ok(None),
                 Some(it) => Err(setting(&format!(
@@ -58,6 +62,9 @@ impl CallsUrl {
             };
         };
 
+        if failover.is_some() && expels == Some(false) {
+            return Err(setting(&FAILOVER_NEEDS_EXPULSION));
+        }
         if let Some(fault) = BackendUrl::port_fault(&calls) {
             return Err(setting(&format!("`calls`: {fault}")));
         }
@@ -83,7 +90,7 @@ impl CallsUrl {
 
         let legacy_handshake = legacy_handshake.unwrap_or(true);
         let config = config.expel(expels.unwrap_or(true));
-        Ok(Some(CallsConfig { is_auto, legacy_handshake, advertise, ..config }))
+        Ok(Some(CallsConfig { is_auto, legacy_handshake, failover, advertise, ..config }))
     }
 }
 
@@ -159,6 +166,17 @@ mod tests {
     }
 
     #[test]
+    fn failover_only_shortens_the_lease() {
+        let seconds = Duration::from_secs;
+        let config = read("calls=auto&failover=5s").unwrap().unwrap();
+
+        assert_eq!(CallsConfig::auto().failover(seconds(5)).as_ref(), Ok(&config));
+        assert_eq!(config.effective_failover(seconds(6)), Some(seconds(5)));
+        assert_eq!(config.effective_failover(seconds(5)), None);
+        assert!(config.failover(seconds(1)).is_err());
+    }
+
+    #[test]
     fn invalid_parameter_error_names_the_remedy() {
         for (query, said) in [
             ("calls=0.0.0.0", "set `calls_key` to a file"),
@@ -167,6 +185,9 @@ mod tests {
             ("calls=auto&calls_trust=yes", "expected one of: store"),
             ("calls=automatic", "`calls=auto` selects one"),
             ("expel=yes", "`expel` needs `calls`"),
+            ("failover=2s", "`failover` needs `calls`"),
+            ("calls=auto&failover=2s&expel=no", "set `expel=yes`, or remove `failover`"),
+            ("calls=auto&failover=1s", "must be between 2s and 60s"),
             ("psk=x", "`psk` needs `calls`"),
             ("calls=auto&psk=x&calls_key=y", "`psk` and `calls_key` are the same setting"),
             ("calls=auto&advertise=a b", "`advertise` is \"a b\""),

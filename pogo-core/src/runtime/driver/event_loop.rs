@@ -16,7 +16,9 @@ use tokio::{
 use super::{
     dispatcher::{Action, Dispatcher, reply_after},
     dropped_runs::DroppedRuns,
-    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    monitoring::{
+        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+    },
     quorum_fences::QuorumFences,
     run_table::RunTable,
     session::{SessionInput, SessionManager},
@@ -69,6 +71,7 @@ pub(super) struct Driver {
     pub(super) problems: ProblemLog,
     pub(super) waits: WaitLog,
     pub(super) watchdog: Watchdog,
+    pub(super) slow_failover: SlowFailover,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
 }
@@ -131,6 +134,7 @@ impl Driver {
             self.problems.next_flush(),
             self.waits.next_sample(),
             self.watchdog.next_check(&self.runs),
+            self.slow_failover.next_check(),
         ];
         let due = timers.into_iter().flatten().min();
         let timer = async {
@@ -160,6 +164,10 @@ impl Driver {
             stopped |= self.handle(input);
         }
         if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
+            stopped |= self.handle(input);
+        }
+        let obstacle = || self.sessions.presence()?.holds()?.status()?.obstacle;
+        for input in self.slow_failover.check(now, &self.me.name, obstacle) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
@@ -285,6 +293,8 @@ impl Driver {
             Some(Action::Metrics(mut metrics, reply)) => {
                 metrics.backend_requests = self.sessions.times().clone();
                 metrics.storage = self.sessions.presence().and_then(|presence| presence.storage());
+                let hold = self.sessions.presence().and_then(|presence| presence.holds()?.status());
+                metrics.hold_ages = hold.map(|status| status.ages);
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);

@@ -22,3 +22,5 @@ pub(super) mod startup;
 mod stuck_log;
 #[cfg(test)]
 mod tests;
+
+pub(super) use self::monitoring::slow_failover;

@@ -19,7 +19,9 @@ use super::{
     dispatcher::Dispatcher,
     dropped_runs::DroppedRuns,
     event_loop::Driver,
-    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    monitoring::{
+        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+    },
     quorum_fences::QuorumFences,
     requirements::Requirements,
     run_table::RunTable,
@@ -163,6 +165,7 @@ fn assemble(
         virtual_clock.as_ref().map(|_| CallTimer::by(plan.runtime.clone())).unwrap_or_default();
     let router = Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime));
     let capabilities = plan.joiner.membership.capabilities();
+    let slow_failover = SlowFailover::new(&capabilities);
     let dispatcher = Dispatcher::new(Arc::clone(&router));
     let mut inner = Inner {
         commands: command_sender,
@@ -204,6 +207,7 @@ fn assemble(
         dispatcher,
         waits: WaitLog::default(),
         watchdog: Watchdog::default(),
+        slow_failover,
         lacks_listener: false,
         problems: ProblemLog::default(),
     };

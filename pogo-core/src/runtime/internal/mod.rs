@@ -20,7 +20,7 @@ use super::{
         definition::{Callable, ChildError, Exit},
         entity_support::{EntitySettings, MetricLabels},
     },
-    driver::startup::launch_in_virtual_time,
+    driver::{slow_failover, startup::launch_in_virtual_time},
     error::{StartError, Stopped},
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
     operations::{polled_list::Poller, reachability},
@@ -113,6 +113,14 @@ pub async fn unreachable_members(
     member: &Supervisor<()>,
 ) -> Result<Vec<(MemberName, String)>, Stopped> {
     member.read(reachability::unreachable_members).await
+}
+
+/// Returns a notice for each member whose `failover` has no effect now.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn failover_notices(member: &Supervisor<()>) -> Result<Vec<String>, Stopped> {
+    member.read(slow_failover::notices).await
 }
 
 /// Returns the sets whose callers have different lists under one revision.

@@ -72,6 +72,8 @@ pub struct Metrics {
     pub overlaps: Histogram,
     /// Latency of this member's backend requests.
     pub backend_requests: Histogram,
+    /// With `failover` on a store, the age of this member's hold at each renewal.
+    pub hold_ages: Option<Histogram>,
     /// The calls and casts that this member has sent, by the kind of the child. The kind is empty if it is unknown.
     pub calls: BTreeMap<String, CallMetrics>,
     /// The members whose children cannot run, because their runtime has been blocked for at least 10 s.
@@ -106,6 +108,10 @@ impl Metrics {
         registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
         let help = "Latency of this member's backend requests.";
         registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
+        if let Some(ages) = &self.hold_ages {
+            let help = "Age of this member's hold at each renewal.";
+            registry.add_histogram("pogo_hold_age_seconds", help, ages);
+        }
         let outcomes = self.calls.iter().flat_map(|(kind, calls)| {
             calls.outcomes.iter().map(|(outcome, count)| ([kind.as_str(), *outcome], *count))
         });

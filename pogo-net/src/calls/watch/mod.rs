@@ -6,8 +6,11 @@
 //! 4. **Expel.** If neither gets an answer, they end its session. The store refuses if the session holds a claim.
 //!
 //! None of this proves that the process is dead. A live member that is expelled rejoins, as after any eviction (R15).
+//!
+//! With `failover`, a guardian also expels a member that is frozen, or that holds claims ([`hold`]).
 
 mod challenge;
+pub(super) mod hold;
 mod record;
 pub(super) mod stream;
 #[cfg(test)]

@@ -1,12 +1,22 @@
 //! What a member's feed shows about the ring, and about the conditions for an expulsion.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use pogo_core::{
+    guardian::trusts_counters,
     id::{BootId, MemberId},
-    membership::{CALLS_ADDRESS, Event, Health, MemberInfo, MemberMetadata, OwnedUpdate},
+    membership::{
+        CALLS_ADDRESS, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate, Role,
+        holds::HoldStatus,
+    },
 };
 use tokio::{sync::watch, time::Instant};
+
+use super::hold::Obstacle;
 
 /// The number of members that watch each member.
 const WATCHERS: usize = 2;
@@ -51,6 +61,10 @@ pub(in crate::calls) struct View {
     is_synced: bool,
     is_degraded: bool,
     last_store_error: Option<Instant>,
+    /// Whether that error is from the current session.
+    has_session_failed: bool,
+    /// It is kept here so that the metrics continue in a new session.
+    pub(super) hold_status: Arc<Mutex<HoldStatus>>,
 }
 
 #[derive(Debug)]
@@ -59,6 +73,8 @@ struct Peer {
     /// `None` if the member's release does not know challenge records.
     is_on_ring: Option<bool>,
     address: Option<String>,
+    /// Whether the member is active and not a client. Any other is busy, or about to leave.
+    is_settled: bool,
 }
 
 impl View {
@@ -72,6 +88,7 @@ impl View {
         if std::mem::take(&mut self.is_degraded) {
             self.note_store_error();
         }
+        self.has_session_failed = false;
     }
 
     /// Applies an event, and removes the announcement from it. Returns whether the view may have changed.
@@ -102,14 +119,19 @@ impl View {
 
     pub(super) fn note_store_error(&mut self) {
         self.last_store_error = Some(Instant::now());
+        self.has_session_failed = true;
     }
 
     fn member_up(&mut self, info: &mut MemberInfo) {
         let is_on_ring = take_advertisement(&mut info.metadata);
 
         if !self.lists(&info.id) {
-            let peer = Peer { id: info.id.clone(), is_on_ring, address: None };
+            let peer = Peer { id: info.id.clone(), is_on_ring, address: None, is_settled: false };
             self.members.insert(info.id.boot, peer);
+        }
+        if let Some(peer) = self.members.get_mut(&info.id.boot) {
+            peer.is_settled =
+                info.status == MemberStatus::Active && info.metadata.role() != Role::Client;
         }
     }
 
@@ -151,6 +173,32 @@ impl View {
         let next = self.ring_after(me, me).take(if self.is_synced { WATCHERS } else { 0 });
         next.filter_map(|it| Some(Target { id: it.id.clone(), address: it.address.clone()? }))
             .collect()
+    }
+
+    /// Returns the members that `me` may ask to be its guardian, in the order of preference.
+    pub(super) fn guardians(&self, me: BootId) -> Vec<Target> {
+        let settled = self.ring_after(me, me).filter(|peer| peer.is_settled && self.is_synced);
+        settled
+            .filter_map(|peer| Some(Target { id: peer.id.clone(), address: peer.address.clone()? }))
+            .collect()
+    }
+
+    /// Returns the reason why this member, as the guardian of `member`, must not expel it now.
+    ///
+    /// [`IMMUNITY`] does not apply. The member's strict children have stopped, so sparing it would only prolong their outage.
+    pub(super) fn guardian_obstacle(&self, member: &MemberId) -> Option<Obstacle> {
+        let store_error = self.last_store_error.filter(|_| self.has_session_failed);
+        let is_trusted = trusts_counters(store_error.map(|at| at.elapsed()), self.ttl);
+
+        if !self.is_synced || self.is_degraded || !is_trusted {
+            Some(Obstacle::StoreError)
+        } else if self.uses_quorum {
+            Some(Obstacle::QuorumChildren)
+        } else if self.members.values().any(|peer| peer.is_on_ring.is_none()) {
+            Some(Obstacle::OutdatedPeers)
+        } else {
+            (!self.lists(member)).then_some(Obstacle::Unreachable)
+        }
     }
 
     /// Returns the member that watches `target` together with `me`, if any.

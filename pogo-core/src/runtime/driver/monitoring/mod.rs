@@ -4,5 +4,6 @@ pub(super) mod collector;
 mod missing_members;
 pub(super) mod problem_log;
 mod returning_children;
+pub(in crate::runtime) mod slow_failover;
 pub(super) mod wait_log;
 pub(super) mod watchdog;

@@ -1,0 +1,125 @@
+//! Answers the pings of other members, and expels a member whose hold has lapsed.
+
+use std::{io, sync::Arc};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_core::{
+    guardian::Guardian,
+    id::MemberId,
+    membership::{ExpelOutcome, Incoming, MembershipError, Stream},
+    mutant::is_mutated,
+};
+use tokio::{sync::mpsc, time::timeout};
+
+use super::{Context, Obstacle, wire};
+use crate::calls::{CONNECT_TIMEOUT, LOG};
+
+/// Guards the member of each incoming stream.
+pub(super) async fn guard_members(context: Arc<Context>, mut streams: mpsc::Receiver<Incoming>) {
+    let mut guarded = FuturesUnordered::new();
+
+    loop {
+        tokio::select! {
+            Some(incoming) = streams.recv() => guarded.push(guard(&context, incoming)),
+            Some(()) = guarded.next() => {}
+            else => return,
+        }
+    }
+}
+
+async fn guard(context: &Context, incoming: Incoming) {
+    let Ok(mut stream) = incoming() else { return };
+    let Ok(Ok(Some(member))) = timeout(CONNECT_TIMEOUT, accept(context, &mut stream)).await else {
+        return;
+    };
+
+    let mut guardian = Guardian::default();
+    answer_pings(context, &member, &mut guardian, stream).await;
+
+    // A firewall may have closed the stream, so the member may still use its hold.
+    while let Some(due) = guardian.due() {
+        let now = if is_mutated("closed stream ends the wait") {
+            due
+        } else {
+            context.sleep_until(due).await;
+            context.now()
+        };
+
+        if let Some(counter) = guardian.expire(now) {
+            expel(context, &member, counter).await;
+        }
+    }
+}
+
+/// Answers the hello. Returns the member if this session can guard it.
+async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<MemberId>> {
+    let hello = wire::read_hello(stream).await?;
+
+    // A member that names this session has read it from this server or a later one. Store errors of earlier sessions therefore
+    // do not matter.
+    if hello.guardian != context.me {
+        return Ok(None);
+    }
+
+    let mut obstacle = context.view.borrow().guardian_obstacle(&hello.member);
+    if obstacle.is_none() {
+        // This changes nothing, but shows whether this session's connection has the counters.
+        obstacle = match context.store.raise(0).await {
+            Ok(()) => None,
+            Err(MembershipError::Unsupported { .. }) => Some(Obstacle::NoCounters),
+            Err(_) => Some(Obstacle::StoreError),
+        };
+    }
+
+    wire::send_answer(stream, obstacle).await?;
+    Ok(obstacle.is_none().then_some(hello.member))
+}
+
+/// Returns, and so closes the stream, when it has broken or the member is overdue.
+async fn answer_pings(
+    context: &Context,
+    member: &MemberId,
+    guardian: &mut Guardian,
+    mut stream: Stream,
+) {
+    let time_left = |guardian: &Guardian| {
+        guardian.due().map_or(CONNECT_TIMEOUT, |due| due.since(context.now()))
+    };
+
+    while let Ok(Ok(ping)) = timeout(time_left(guardian), wire::read_ping(&mut stream)).await
+        && guardian.on_ping(context.now(), ping)
+    {
+        let obstacle = context.view.borrow().guardian_obstacle(member);
+
+        // After a failed answer, unread pings may still have a higher counter.
+        if timeout(time_left(guardian), wire::send_answer(&mut stream, obstacle)).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn expel(context: &Context, member: &MemberId, counter: u64) {
+    if !context.view.borrow().lists(member) {
+        return;
+    }
+
+    let obstacle = context.view.borrow().guardian_obstacle(member);
+    if let Some(obstacle) = obstacle {
+        let reason = obstacle.describe();
+        return tracing::info!(target: LOG, %member, reason, "a member's pings have ended, but it keeps its lease");
+    }
+
+    match context.store.expel(member, counter).await {
+        Ok(ExpelOutcome::Expelled) => tracing::warn!(
+            target: LOG, %member,
+            "expelled a member: it has `failover`, and has renewed its hold neither with this guardian nor through the store"
+        ),
+        // The member has left, or has replaced its guardian.
+        Ok(outcome) => {
+            tracing::debug!(target: LOG, %member, ?outcome, "no longer guarding a member")
+        }
+        Err(error) => {
+            tracing::info!(target: LOG, %member, %error, "cannot expel a member whose pings have ended");
+        }
+    }
+}
