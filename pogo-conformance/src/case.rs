@@ -55,6 +55,8 @@ pub enum Need {
     Expulsion,
     /// The backend supports [`Capabilities::rows`].
     Rows,
+    /// The backend's sessions have the hold counters that `failover` needs. Only Pogo's own stores do.
+    Holds,
 }
 
 impl fmt::Display for Need {
@@ -72,6 +74,7 @@ impl fmt::Display for Need {
             Self::QuorumRecords => f.write_str("quorum reads and writes"),
             Self::Contacts => f.write_str("peer probe results"),
             Self::Expulsion => f.write_str("expulsion"),
+            Self::Holds => f.write_str("hold counters"),
             Self::Means(means) => write!(f, "a harness that can {means}"),
         }
     }
@@ -93,6 +96,8 @@ impl Need {
             Self::QuorumRecords => promises.quorum_records,
             Self::Contacts => promises.contacts,
             Self::Expulsion => promises.expels,
+            // Only a session shows whether such a backend has the counters.
+            Self::Holds => promises.claims > Guarantee::None,
             Self::Means(_) => return None,
         })
     }
@@ -248,6 +253,12 @@ macro_rules! for_each_case {
             105 rows census_counts_entities_flags_and_overdue_rows [Rows];
             106 rows home_is_removed_only_after_its_rows_are_erased [Rows];
             107 rows dump_has_homes_rows_and_records_of_one_instant [Rows, Dumps];
+            108 holds hold_counter_only_rises [Holds];
+            109 holds lapsed_hold_frees_claims_at_once [Holds];
+            110 holds hold_counter_belongs_to_one_session [Holds];
+            111 holds raise_and_expulsion_never_both_succeed [Holds];
+            112 holds session_with_a_lapsed_hold_is_fenced [Holds];
+            113 holds hold_counters_do_not_keep_a_session_alive [Holds];
         }
     };
 }
@@ -277,9 +288,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_numbered_1_to_107_and_have_unique_names() {
+    fn cases_are_numbered_1_to_113_and_have_unique_names() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
-        assert_eq!(numbers, (1..=107).collect::<Vec<u8>>());
+        assert_eq!(numbers, (1..=113).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();
         assert_eq!(names.len(), cases().len());
     }

@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::{
     case::{Applicability, Case, Need, cases},
     case_environment::World,
+    cases::holds,
     failure::{Failure, Outcome},
     harness::{Harness, Time},
 };
@@ -114,6 +115,9 @@ pub fn run_case(harness: &dyn Harness, case: &Case) -> Verdict {
                 }
                 Applicability::Runnable => {}
             }
+            if case.needs.contains(&Need::Holds) && !holds::is_supported(&world).await? {
+                return Ok(Verdict::Skipped(Need::Holds));
+            }
             (case.run)(&world).await?;
             world.check_invariants()?;
             Ok(Verdict::Passed)
@@ -179,7 +183,7 @@ pub fn check_skips(harness: &dyn Harness, expected: &[&str]) {
         let is_optional = case
             .needs
             .iter()
-            .any(|it| matches!(it, Need::Collection | Need::Expulsion | Need::Rows));
+            .any(|it| matches!(it, Need::Collection | Need::Expulsion | Need::Rows | Need::Holds));
         let is_checked = !is_optional || expected.contains(&case.name);
         is_checked
             && (lists_newer_cases || !case.is_newer_than_0_6())

@@ -7,6 +7,7 @@
 //! | `SCOPE/m/NAME` | yes | The member's registration |
 //! | `SCOPE/k/NAME` | yes | Empty. Marks a member that writes mirrors, which releases before 0.3.0 do not |
 //! | `SCOPE/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
+//! | `SCOPE/p/NAME/INCARNATION` | yes | The session's hold counter as 16 hexadecimal digits, once it has raised one (R50) |
 //! | `SCOPE/h/NAME` | yes | Marks that a new process is waiting to take over this name |
 //! | `SCOPE/n/NAME` | for a day after the member departs | The last incarnation under this name (R13) |
 //! | `SCOPE/s/KEY` | no | A shared record |
@@ -20,7 +21,7 @@
 //! record's summary, or the record itself if that is small. Otherwise it is empty, and readers need the record.
 
 use pogo_core::{
-    id::{ClusterName, Incarnation, MemberName, Scope},
+    id::{ClusterName, Incarnation, MemberId, MemberName, Scope},
     record::Key,
 };
 
@@ -92,6 +93,13 @@ impl Keys {
 
     pub(crate) fn link(&self, name: &MemberName) -> String {
         format!("{}l/{}", self.scope, escape(name.as_str()))
+    }
+
+    /// Returns the key of a session's hold counter. It names the session, because it can outlive the registration: releases
+    /// up to 0.7.0 expel a member without deleting it.
+    pub(crate) fn hold_counter(&self, member: &MemberId) -> String {
+        let incarnation = member.incarnation.get();
+        format!("{}p/{}/{incarnation:016x}", self.scope, escape(member.name.as_str()))
     }
 
     pub(crate) fn successor(&self, name: &MemberName) -> String {

@@ -24,6 +24,7 @@ mod error;
 mod expulsion;
 mod feed;
 mod generation;
+mod holds;
 mod joining;
 mod keys;
 mod lease;

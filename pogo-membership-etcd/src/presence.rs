@@ -10,6 +10,7 @@ use pogo_core::{
     membership::{
         ChallengeRecords, DumpCursor, DumpPage, ExpelOutcome, MemberStatus, MembershipError,
         OwnedUpdate, Presence as PresenceApi, Put, PutOutcome, SharedRecords, Storage,
+        holds::Holds,
     },
     record::{Key, Record, Stamp},
     store::{Log, Presence, check_size, decode, encode, latest_values, lock, put},
@@ -79,6 +80,10 @@ impl PresenceApi for EtcdPresence {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         Some(self.challenges.clone())
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        Some(Arc::<Shared>::clone(&self.shared))
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -11,7 +11,7 @@ use etcd_client::{
 use futures_util::future::try_join_all;
 use pogo_core::{
     id::MemberId,
-    membership::{MemberInfo, MembershipError, Storage},
+    membership::{MemberInfo, MembershipError, Storage, holds::HoldDeadline},
     store::{
         Admitted, ConnectionId, Disconnect, JoinedGeneration, KnownState, Lanes, LastRenewal, Link,
         ValueSizes, Witnesses, Written, decode, encode, lock,
@@ -42,6 +42,7 @@ pub(crate) struct Shared {
     pub(crate) entered: JoinedGeneration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) renewed: LastRenewal,
+    pub(crate) hold_deadline: HoldDeadline,
     pub(crate) info: Mutex<MemberInfo>,
     pub(crate) memory: Arc<Mutex<KnownState>>,
     pub(crate) early_expiry: Arc<EarlyExpiry>,
@@ -92,6 +93,7 @@ impl Shared {
             entered,
             clock,
             renewed,
+            hold_deadline: HoldDeadline::default(),
             info: Mutex::new(info),
             memory: remembered.memory,
             early_expiry: remembered.early_expiry,
@@ -132,7 +134,7 @@ impl Shared {
     }
 
     /// Marks the connection as failed if the error requires it.
-    fn fail(&self, mark: ConnectionId, failure: &Failure) {
+    pub(crate) fn fail(&self, mark: ConnectionId, failure: &Failure) {
         let disconnect = match failure {
             Failure::Broken(_)
             | Failure::TimedOut(_)
@@ -164,16 +166,32 @@ impl Shared {
     pub(crate) async fn change_values(
         &self,
         conditions: Vec<Compare>,
-        mut writes: Vec<TxnOp>,
+        writes: Vec<TxnOp>,
         size: usize,
         value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
-        if self.is_full() {
-            return Err(Failure::Full.into_error(Intent::Read, 0));
-        }
+        self.check_space()?;
+        let admitted = self.admit(value_bytes).await?;
+        self.change_on(&admitted.connection, admitted.id, conditions, writes, size).await
+    }
+
+    fn check_space(&self) -> Result<(), MembershipError> {
+        if self.is_full() { Err(Failure::Full.into_error(Intent::Read, 0)) } else { Ok(()) }
+    }
+
+    /// Like [`change`](Self::change), but does not wait for admission.
+    pub(crate) async fn change_on(
+        &self,
+        connection: &Connection,
+        mark: ConnectionId,
+        conditions: Vec<Compare>,
+        mut writes: Vec<TxnOp>,
+        size: usize,
+    ) -> Result<Changed, MembershipError> {
+        self.check_space()?;
         let witness = self.keys.last_incarnation(&self.me.name);
         writes.push(TxnOp::put(witness.clone(), encode(&self.me.incarnation), None));
-        let changed = self.commit(conditions, writes, size, value_bytes).await?;
+        let changed = self.commit(connection, mark, conditions, writes, size).await?;
         if let Changed::Done { revision, .. } = &changed {
             let mut memory = lock(&self.memory);
             Witnesses::note(&mut memory.witnesses.own, witness.as_bytes(), *revision);
@@ -183,19 +201,18 @@ impl Shared {
 
     /// Deletes keys without writing any, so that it also succeeds on a full store.
     pub(crate) async fn free(&self, deletes: Vec<TxnOp>) -> Result<Changed, MembershipError> {
-        self.commit(Vec::new(), deletes, 0, 0).await
+        let admitted = self.admit(0).await?;
+        self.commit(&admitted.connection, admitted.id, Vec::new(), deletes, 0).await
     }
 
     async fn commit(
         &self,
+        connection: &Connection,
+        mark: ConnectionId,
         conditions: Vec<Compare>,
         writes: Vec<TxnOp>,
         size: usize,
-        value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
-        let admitted = self.admit(value_bytes).await?;
-        let connection = &admitted.connection;
-        let mark = admitted.id;
         let mut when = vec![self.is_current(mark)];
         when.extend(conditions);
         let link = TxnOp::get(self.keys.link(&self.me.name), None);

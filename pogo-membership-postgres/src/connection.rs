@@ -1,6 +1,9 @@
 //! Finds the primary, checks that it is suitable, and holds a session's lanes to it.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
@@ -41,8 +44,8 @@ pub(crate) struct Connection {
     /// The channel on which writers announce urgent entries.
     pub(crate) channel: String,
     pub(crate) durability: Durability,
-    /// The version of the schema when this connection was opened.
-    pub(crate) schema_version: u32,
+    /// The version of the schema when it was last read.
+    schema_version: AtomicU32,
     /// The position of the host in the URL.
     pub(crate) index: usize,
 }
@@ -98,9 +101,29 @@ impl Connection {
             scope,
             channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
             durability: server.durability,
-            schema_version,
+            schema_version: AtomicU32::new(schema_version),
             index,
         })
+    }
+
+    /// Returns the version of the schema when it was last read.
+    pub(crate) fn schema_version(&self) -> u32 {
+        self.schema_version.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the schema has at least `version`. If it was older, reads it again, so that an upgrade needs no restart.
+    pub(crate) async fn has_schema(
+        &self,
+        lane: &Lane,
+        schema: &Schema,
+        version: u32,
+    ) -> Result<bool, StoreError> {
+        if self.schema_version() < version {
+            let query = format!("SELECT {} AS installed", schema.installed_version());
+            let installed: i32 = lane.query(&query).await?.get("installed")?;
+            self.schema_version.fetch_max(installed.unsigned_abs(), Ordering::Relaxed);
+        }
+        Ok(self.schema_version() >= version)
     }
 
     /// Calls a procedure whose first arguments are the server and the scope.

@@ -17,6 +17,7 @@ mod config;
 mod connection;
 mod epoch;
 mod error;
+mod holds;
 mod lane;
 mod maintenance;
 mod membership;

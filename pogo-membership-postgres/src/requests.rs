@@ -20,7 +20,7 @@ use pogo_core::{
 use crate::{
     NAME,
     connection::Connection,
-    maintenance, reader, rows,
+    holds, maintenance, reader, rows,
     store::Store,
     values::{Argument, Reply, bigint, key_bytes},
 };
@@ -130,7 +130,7 @@ impl SessionRequests for Store {
 
     async fn expel(shared: &Shared, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
         let (connection, _) = shared.link.connection()?;
-        if connection.schema_version < 2 {
+        if connection.schema_version() < 2 {
             let what =
                 "expelling members with version 1 of the schema: upgrade it with `pogo schema`";
             return Err(MembershipError::Unsupported { backend: NAME, what });
@@ -146,6 +146,14 @@ impl SessionRequests for Store {
             Some(true) => ExpelOutcome::HoldsClaim,
             None => ExpelOutcome::Absent,
         })
+    }
+
+    async fn expel_unless_renewed(
+        shared: &Shared,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
+        holds::expel(shared, member, counter).await
     }
 
     async fn append_segment(shared: &Shared, write: SegmentWrite) -> Result<(), MembershipError> {

@@ -1,6 +1,6 @@
 //! The versions of Pogo's tables and procedures, and the SQL that migrates them.
 //!
-//! To change the schema, append to `MIGRATIONS`. Use the addition only if `Connection::schema_version` is high enough.
+//! To change the schema, append to `MIGRATIONS`. Use the addition only if `Connection::has_schema` allows it.
 
 use std::{fmt, str::FromStr};
 
@@ -45,6 +45,11 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
             include_str!("sql/v2/dump.sql"),
         ),
     },
+    Migration {
+        version: 3,
+        adds: "support for the URL parameter `failover`",
+        sql: include_str!("sql/v3/holds.sql"),
+    },
 ];
 /// This leaves room for a scope's id in the name of a notification channel.
 const MAX_NAME_BYTES: usize = 50;
@@ -66,7 +71,7 @@ impl Schema {
     /// The version that [`sql`](Self::sql) installs. Members also work on older and newer versions.
     ///
     /// From version 2 on, `SELECT pogo.schema_version()` returns the installed one.
-    pub const VERSION: u32 = 2;
+    pub const VERSION: u32 = 3;
 
     /// Returns the SQL that `pogo schema` prints: [`sql_for`](Self::sql_for) the default cluster, `pogo`.
     pub fn sql(&self) -> String {

@@ -28,6 +28,7 @@ use crate::{
     config::PostgresConfig,
     connection::Connection,
     error::{FULL, retryable, unusable},
+    holds,
     maintenance::maintain_once,
     pool::Pool,
     reader::Reader,
@@ -121,6 +122,10 @@ impl LogStore for Store {
         }
     }
 
+    fn is_same_server(&self, connection: &Connection) -> bool {
+        *lock(&self.checked_server) == connection.server
+    }
+
     async fn open_reader(&self, beside: &Arc<Connection>) -> Result<Reader, StoreError> {
         Ok(Reader::new(Arc::clone(beside), self.cluster.clone()))
     }
@@ -208,11 +213,20 @@ impl LogStore for Store {
         read_up_to: Option<i64>,
     ) -> Result<Heartbeat, StoreError> {
         // A lease vouches for the member's claims, which another server may have lost.
-        if *lock(&self.checked_server) != connection.server {
+        if !self.is_same_server(connection) {
             return Err(unusable("the server has changed"));
         }
         let reply =
             connection.call_as(&connection.control, caller, "renew_v1", &[&read_up_to]).await?;
         Ok(Heartbeat { newest: reply.get("newest")?, repeat_after: None })
+    }
+
+    async fn raise_hold(
+        &self,
+        connection: &Connection,
+        caller: &Caller<'_>,
+        counter: u64,
+    ) -> Result<u64, StoreError> {
+        holds::raise(self, connection, caller, counter).await
     }
 }

@@ -13,6 +13,7 @@
 //! | `SCOPE:meta` | hash | The latest log entry number, the lease clock, the last token, and each member's last entry in `last:NAME`. `replication.rs` writes `barriers` and `probe:NAME` |
 //! | `SCOPE:members` | hash | Each member's registration |
 //! | `SCOPE:beats` | sorted set | Each member's lease expiry time |
+//! | `SCOPE:holds` | hash | The session id and the hold counter of each member that has raised one (R50) |
 //! | `SCOPE:links` | hash | Each member's connection id, used to reject late writes from older connections |
 //! | `SCOPE:heirs` | hash | Names that a new process is waiting to take over |
 //! | `SCOPE:last:NAME` | string | The log entry number and incarnation of the last join under a name (R13) |

@@ -30,8 +30,8 @@ use crate::{
     replication::{check_lease, replicated, shared_barrier},
     reply::{Reply, bytes, pairs},
     scripts::{
-        ACQUIRE, COLLECT, EXPEL, LOOKUP_MEMBER, PUBLISH, PUT, READ_STAMPS, REGISTER_CONNECTION,
-        RELEASE, REREAD, SET_STATUS,
+        ACQUIRE, COLLECT, EXPEL, EXPEL_UNLESS_RENEWED, LOOKUP_MEMBER, PUBLISH, PUT, READ_STAMPS,
+        REGISTER_CONNECTION, RELEASE, REREAD, SET_STATUS,
     },
     sentinel::wait_for_failover,
     session::{Shared, change, query, run},
@@ -126,6 +126,33 @@ impl SessionRequests for Store {
             2 => ExpelOutcome::HoldsClaim,
             _ => ExpelOutcome::Absent,
         })
+    }
+
+    async fn expel_unless_renewed(
+        shared: &Shared,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
+        // A request that waits for admission could be sent to a later server.
+        let (connection, link) = shared.link.connection()?;
+        connection.failover.check_writable()?;
+
+        let mut arguments = session_args(&shared.caller(link));
+        let target = [member.name.to_string(), session_id(member), counter.to_string()];
+        arguments.extend(target.map(String::into_bytes));
+        let reply = connection.run(&EXPEL_UNLESS_RENEWED, &shared.store.keys, arguments).await;
+        let mut reply =
+            reply.map_err(|failure| shared.failed(link, failure.into(), Intent::Write))?;
+
+        let outcome = match reply.number().map_err(write_error)? {
+            1 => ExpelOutcome::Expelled,
+            2 => ExpelOutcome::Renewed,
+            _ => ExpelOutcome::Absent,
+        };
+        if reply.number().is_ok_and(|left| left > 0) {
+            free_claims(shared, &connection).await;
+        }
+        Ok(outcome)
     }
 
     async fn append_segment(shared: &Shared, write: SegmentWrite) -> Result<(), MembershipError> {

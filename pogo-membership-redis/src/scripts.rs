@@ -28,6 +28,10 @@ scripts! {
     SET_STATUS: "scripts/members.lua" "scripts/set_status.lua",
     /// Ends another member's session.
     EXPEL: "scripts/members.lua" "scripts/expel.lua",
+    /// Raises a member's hold counter.
+    RAISE_HOLD: "scripts/holds.lua" "scripts/raise_hold.lua",
+    /// Ends the session of another member whose hold has lapsed.
+    EXPEL_UNLESS_RENEWED: "scripts/members.lua" "scripts/holds.lua" "scripts/expel_unless_renewed.lua",
     /// Appends to a member's log of owned records.
     PUBLISH: "scripts/publish.lua",
     /// Writes shared records.

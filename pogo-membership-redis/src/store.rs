@@ -33,7 +33,7 @@ use crate::{
     quota::Usage,
     reader::Reader,
     replication::barrier,
-    scripts::{JOIN, LOOKUP_MEMBER, READ_GENERATION, RENEW_LEASE, SET_GENERATION},
+    scripts::{JOIN, LOOKUP_MEMBER, RAISE_HOLD, READ_GENERATION, RENEW_LEASE, SET_GENERATION},
 };
 
 /// One scope in Redis.
@@ -217,5 +217,18 @@ impl LogStore for Store {
         let next_expiry = u64::try_from(reply.number()?).unwrap_or_default() + 1;
         let delay = Duration::from_millis(if has_orphaned_claims { 0 } else { next_expiry });
         Ok(Heartbeat { newest, repeat_after: Some(delay) })
+    }
+
+    async fn raise_hold(
+        &self,
+        connection: &Connection,
+        caller: &Caller<'_>,
+        counter: u64,
+    ) -> Result<u64, StoreError> {
+        let mut arguments = session_args(caller);
+        arguments.push(counter.to_string().into_bytes());
+
+        let stored = connection.run(&RAISE_HOLD, &self.keys, arguments).await?.number()?;
+        Ok(u64::try_from(stored).unwrap_or_default())
     }
 }

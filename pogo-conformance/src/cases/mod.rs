@@ -7,6 +7,7 @@ pub(crate) mod dumps;
 pub(crate) mod expulsion;
 pub(crate) mod faults;
 pub(crate) mod feed;
+pub(crate) mod holds;
 pub(crate) mod membership;
 pub(crate) mod names;
 pub(crate) mod ordering;

@@ -3,6 +3,7 @@
 
 mod claims;
 mod feed;
+mod holds;
 mod paused;
 mod presence;
 mod records;
@@ -102,6 +103,10 @@ enum Flaw {
     TakesTombstonesForAbsent,
     HidesCollections,
     StaysReadOnly,
+    IgnoresHoldCounters,
+    SparesAnEqualHoldCounter,
+    AcknowledgesFailedRaises,
+    LivesOnInItsHolds,
 }
 
 /// Each bug, the case that must detect it, and a fragment of the expected failure message.
@@ -251,6 +256,15 @@ const CAUGHT: &[(Flaw, &str, &str)] = &[
     (Flaw::TakesTombstonesForAbsent, "precondition_compares_the_whole_stamp", "no tombstone"),
     (Flaw::HidesCollections, "collection_has_one_outcome_for_each_record", "removed"),
     (Flaw::StaysReadOnly, "full_store_serves_reads_and_recovers", "writable again"),
+    (Flaw::IgnoresHoldCounters, "hold_counter_only_rises", "not Renewed"),
+    (Flaw::IgnoresHoldCounters, "raise_and_expulsion_never_both_succeed", "although it has raised"),
+    (Flaw::SparesAnEqualHoldCounter, "lapsed_hold_frees_claims_at_once", "not Expelled"),
+    (Flaw::AcknowledgesFailedRaises, "session_with_a_lapsed_hold_is_fenced", "raises its counter"),
+    (
+        Flaw::LivesOnInItsHolds,
+        "hold_counters_do_not_keep_a_session_alive",
+        "does not see two Failed",
+    ),
 ];
 
 /// A harness for the in-memory backend with an optional injected bug.

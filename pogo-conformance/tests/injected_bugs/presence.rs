@@ -123,7 +123,7 @@ impl Presence for Part {
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {
-        self.presence.holds()
+        super::holds::of(self)
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

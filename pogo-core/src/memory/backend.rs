@@ -20,8 +20,10 @@ use super::{Crash, Faults, Hub, HubConfig, NAME, SessionId, joining::unavailable
 use crate::{
     id::{BootId, ClusterName, MemberId, MemberName, Scope},
     membership::{
-        Answer, Answers, Capabilities, Claims, Event, Incoming, Join, MemberStatus, Membership,
-        MembershipError, MembershipRequest, OwnedUpdate, Presence, Session, Stream, Switchboard,
+        Answer, Answers, Capabilities, Claims, Event, ExpelOutcome, Incoming, Join, MemberStatus,
+        Membership, MembershipError, MembershipRequest, OwnedUpdate, Presence, Session, Stream,
+        Switchboard,
+        holds::{HoldDeadline, Holds},
         rows::{RowRequest, RowResponse, Rows},
     },
     record::Key,
@@ -169,10 +171,16 @@ impl Membership for MemoryBackend {
         let (session, me) = shared_hub.with(join.clock.now().wall, |hub, now| {
             hub.join(now, &join.name, join.boot, join.metadata)
         })?;
+        let holds = self.config.claims.then(|| {
+            let shared_hub = Arc::clone(&shared_hub);
+            let deadline = HoldDeadline::default();
+            Arc::new(SessionHolds { shared_hub, session, deadline }) as Arc<dyn Holds>
+        });
         let guard = Arc::new(SessionGuard { shared_hub, session });
         let clock = join.clock;
         let boot = me.boot;
-        let parts = SessionHandle { guard: Arc::clone(&guard), clock, me: me.name.clone(), boot };
+        let parts =
+            SessionHandle { guard: Arc::clone(&guard), clock, me: me.name.clone(), boot, holds };
         let parts = Arc::new(parts);
         let claims = self.config.claims.then(|| Arc::clone(&parts) as Arc<dyn Claims>);
         let events = stream::unfold(guard, |guard| async move {
@@ -207,6 +215,37 @@ struct SessionHandle {
     /// This member's name.
     me: MemberName,
     boot: BootId,
+    holds: Option<Arc<dyn Holds>>,
+}
+
+/// A session's access to the hold counters. It does not keep the session open.
+#[derive(Debug)]
+struct SessionHolds {
+    shared_hub: Arc<SharedHub>,
+    session: SessionId,
+    deadline: HoldDeadline,
+}
+
+#[async_trait]
+impl Holds for SessionHolds {
+    fn deadline(&self) -> &HoldDeadline {
+        &self.deadline
+    }
+
+    async fn raise(&self, counter: u64) -> Result<(), MembershipError> {
+        self.shared_hub
+            .with(WallTime::default(), |hub, now| hub.raise_hold(now.mono, self.session, counter))
+    }
+
+    async fn expel(
+        &self,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
+        self.shared_hub.with(WallTime::default(), |hub, now| {
+            hub.expel_unless_renewed(now.mono, self.session, member, counter)
+        })
+    }
 }
 
 #[async_trait]
@@ -287,6 +326,10 @@ impl Presence for SessionHandle {
 
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
         Some(self.guard.shared_hub.switchboard.plug_in(self.boot))
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        self.holds.clone()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -71,6 +71,7 @@ impl Hub {
             is_reading: true,
             losses: self.losses,
             waiting: BTreeSet::new(),
+            hold_counter: 0,
         };
         let up = Event::MemberUp(state.info());
         let unknown =

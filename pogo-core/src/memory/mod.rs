@@ -20,6 +20,7 @@ mod config;
 mod fault_handle;
 mod faults;
 mod feed;
+mod holds;
 mod hub;
 mod joining;
 mod liveness;

@@ -301,7 +301,7 @@ impl Hub {
         Ok(Answer::Done)
     }
 
-    fn check_claims(&self, session: SessionId) -> Result<(), MembershipError> {
+    pub(super) fn check_claims(&self, session: SessionId) -> Result<(), MembershipError> {
         if !self.config.claims {
             return Err(MembershipError::Unsupported { backend: NAME, what: "claims" });
         }

@@ -60,15 +60,10 @@ pub(super) async fn remove(shared: &Shared, kind: &Kind) -> Result<RowResponse, 
 
 async fn has_tables(shared: &Shared) -> Result<bool, MembershipError> {
     let (connection, link) = shared.link.connection()?;
-    if connection.schema_version >= SCHEMA_VERSION {
-        return Ok(true);
-    }
+    let schema = &shared.store.config.schema;
 
-    // The schema may have been upgraded since the connection was opened.
-    let installed = shared.store.config.schema.installed_version();
-    let query = format!("SELECT {installed} >= {SCHEMA_VERSION} AS has_tables");
-    let reply = connection.reads.query(&query).await;
-    reply.and_then(|it| it.get("has_tables")).map_err(|it| shared.failed(link, it, Intent::Read))
+    let has_tables = connection.has_schema(&connection.reads, schema, SCHEMA_VERSION).await;
+    has_tables.map_err(|failure| shared.failed(link, failure, Intent::Read))
 }
 
 pub(super) fn parse(reply: &Reply) -> Result<Vec<Home>, StoreError> {

@@ -17,7 +17,7 @@ const TOMBSTONE_AGE: i64 = 2;
 
 pub(crate) async fn purge_periodically(connection: &Connection) -> Infallible {
     loop {
-        if connection.schema_version >= SCHEMA_VERSION
+        if connection.schema_version() >= SCHEMA_VERSION
             && let Err(failure) = purge(connection, EPOCH_LENGTH, TOMBSTONE_AGE).await
         {
             tracing::debug!(target: LOG, reason = %failure.error, "cannot purge the tombstones of rows; retrying");

@@ -18,14 +18,21 @@ IF installed BETWEEN 1 AND {version} - 1 THEN
 
     -- This waits long enough to interrupt an autovacuum, and blocks no member.
     SET LOCAL lock_timeout = '10s';
-    LOCK pogo.scopes, pogo.log, pogo.records, pogo.segments, pogo.claims, pogo.clusters, pogo.members IN SHARE UPDATE EXCLUSIVE MODE;
+    IF installed < 2 THEN
+        LOCK pogo.scopes, pogo.log, pogo.records, pogo.segments, pogo.claims, pogo.clusters, pogo.members IN SHARE UPDATE EXCLUSIVE MODE;
+    END IF;
+    LOCK pogo.leases IN SHARE UPDATE EXCLUSIVE MODE;
 
     -- Members queue behind a waiting lock, so each attempt is short.
     SET LOCAL lock_timeout = '100ms';
     FOR attempts_left IN REVERSE 24 .. 0 LOOP
         BEGIN
-            LOCK pogo.scopes, pogo.members IN EXCLUSIVE MODE;
-            LOCK pogo.log, pogo.records, pogo.segments, pogo.claims, pogo.clusters, pogo.entities;
+            IF installed < 2 THEN
+                LOCK pogo.scopes, pogo.members IN EXCLUSIVE MODE;
+                LOCK pogo.leases, pogo.log, pogo.records, pogo.segments, pogo.claims, pogo.clusters, pogo.entities;
+            ELSE
+                LOCK pogo.leases;
+            END IF;
             EXIT;
         EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
             IF attempts_left = 0 THEN

@@ -27,6 +27,8 @@ pub(super) enum Path {
     Owned(MemberName, Key),
     /// A child's lock.
     Claim(Key),
+    /// A session's hold counter (R50).
+    Hold(SessionId),
 }
 
 /// A value in the store. Each variant belongs to the `Path` variant of the same name.
@@ -40,6 +42,7 @@ pub(super) enum Value {
     Shared(Record),
     Owned(Bytes),
     Claim(MemberId, FencingToken),
+    Hold(u64),
 }
 
 /// A value and the lease, if any, whose expiry deletes it.

@@ -16,8 +16,9 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ClusterName, MemberId, RequestId, Scope},
     membership::{
-        Answer, Answers, Capabilities, Claims, Event, Join, MemberStatus, Membership,
+        Answer, Answers, Capabilities, Claims, Event, ExpelOutcome, Join, MemberStatus, Membership,
         MembershipError, MembershipRequest, OwnedUpdate, Presence, Session,
+        holds::{HoldDeadline, Holds},
     },
     record::Key,
     time::{Clock, Now, Timestamp},
@@ -27,7 +28,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{NAME, SessionId, StoreConfig, StoreModel, Told};
+use super::{HoldRequest, HoldResponse, NAME, SessionId, StoreConfig, StoreModel, Told};
 
 /// A backend built on the store model. It keeps one store per cluster name and scope.
 #[derive(Debug, Clone)]
@@ -59,6 +60,7 @@ struct Shared {
 struct Inbox {
     joined: Option<Result<MemberId, MembershipError>>,
     answers: BTreeMap<RequestId, Answer>,
+    hold_responses: BTreeMap<RequestId, HoldResponse>,
     events: VecDeque<Event>,
 }
 
@@ -112,6 +114,12 @@ impl Shared {
                 Told::Refused(error) => inbox.joined = Some(Err(error)),
                 Told::Answer(id, answer) => drop(inbox.answers.insert(id, answer)),
                 Told::Event(event) => inbox.events.push_back(event),
+            }
+        }
+        while let Some((session, id, response)) = self.model.poll_hold_response() {
+            happened = true;
+            if let Some(inbox) = self.inboxes.get_mut(&session) {
+                inbox.hold_responses.insert(id, response);
             }
         }
         happened
@@ -192,7 +200,10 @@ impl Membership for StoreMembership {
             |shared: &mut Shared| shared.inboxes.get_mut(&session).and_then(|it| it.joined.take());
         let me = guard.store.wait(joined).await?;
         let ttl = self.config.lease_ttl;
-        let parts = Arc::new(SessionHandle { guard: Arc::clone(&guard), clock: join.clock, ttl });
+        let store = Arc::clone(&guard.store);
+        let holds = Arc::new(SessionHolds { store, session, deadline: HoldDeadline::default() });
+        let parts =
+            Arc::new(SessionHandle { guard: Arc::clone(&guard), clock: join.clock, ttl, holds });
         let events = stream::unfold(guard, |guard| async move {
             let event = guard.next_event().await?;
             Some((event, guard))
@@ -240,6 +251,48 @@ struct SessionHandle {
     guard: Arc<SessionGuard>,
     clock: Arc<dyn Clock>,
     ttl: Duration,
+    holds: Arc<SessionHolds>,
+}
+
+/// A session's access to the hold counters. It does not keep the session open.
+#[derive(Debug)]
+struct SessionHolds {
+    store: Arc<ScopeStore>,
+    session: SessionId,
+    deadline: HoldDeadline,
+}
+
+impl SessionHolds {
+    async fn request(&self, request: HoldRequest) -> HoldResponse {
+        let session = self.session;
+        let id = self.store.with(|shared, now| shared.model.request_hold(now, session, request));
+
+        let check = |shared: &mut Shared| match shared.inboxes.get_mut(&session) {
+            Some(inbox) => inbox.hold_responses.remove(&id),
+            None => Some(Err(MembershipError::SessionEnded)),
+        };
+        self.store.wait(check).await
+    }
+}
+
+#[async_trait]
+impl Holds for SessionHolds {
+    fn deadline(&self) -> &HoldDeadline {
+        &self.deadline
+    }
+
+    async fn raise(&self, counter: u64) -> Result<(), MembershipError> {
+        self.request(HoldRequest::Raise(counter)).await.map(drop)
+    }
+
+    async fn expel(
+        &self,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
+        let outcome = self.request(HoldRequest::Expel(member.clone(), counter)).await?;
+        outcome.ok_or_else(|| super::ambiguous("the response has no outcome"))
+    }
 }
 
 #[async_trait]
@@ -286,6 +339,10 @@ impl Presence for SessionHandle {
             let age = now.since(shared.model.renewed(now, *session)?);
             Some(own.earlier_by(age) + self.ttl)
         })
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        Some(Arc::<SessionHolds>::clone(&self.holds))
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

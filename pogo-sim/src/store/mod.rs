@@ -27,6 +27,7 @@
 mod client;
 mod data_loss;
 mod faults;
+mod holds;
 mod joining;
 mod keys;
 mod leases;
@@ -57,11 +58,14 @@ use pogo_core::{
 };
 
 pub(crate) use self::faults::ELECTION;
+#[doc(hidden)]
+pub use self::holds::{HoldRequest, HoldResponse};
 #[cfg(feature = "kit")]
 pub use self::membership::StoreMembership;
 use self::{
     client::{Client, ProcessState, StoreTiming},
     faults::Faults,
+    holds::{HoldCalls, HoldStep},
     joining::Joiner,
     round_trips::Call,
     server::Server,
@@ -193,6 +197,8 @@ enum Step {
     Sweep,
     /// The server has a leader again.
     Elected(u64),
+    /// A hold request advances.
+    Hold(Box<HoldStep>),
 }
 
 /// A store and the clients of its sessions.
@@ -203,6 +209,7 @@ pub struct StoreModel {
     server: Server,
     rows: RowTable,
     faults: Faults,
+    holds: HoldCalls,
     joiners: BTreeMap<SessionId, Joiner>,
     clients: BTreeMap<SessionId, Client>,
     /// The last renewal time of each ended session, which still sets its strict children's
@@ -242,6 +249,7 @@ impl StoreModel {
             timing,
             rows: RowTable::default(),
             faults: Faults::default(),
+            holds: HoldCalls::default(),
             joiners: BTreeMap::new(),
             clients: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -291,6 +299,7 @@ impl StoreModel {
             }
             Step::Sweep => self.sweep(at),
             Step::Elected(election) => self.elected(at, election),
+            Step::Hold(step) => self.step_hold(at, *step),
         }
     }
 

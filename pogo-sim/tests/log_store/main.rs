@@ -7,6 +7,8 @@ mod entities;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
+mod holds;
+#[cfg(test)]
 mod regressions;
 #[cfg(test)]
 mod sessions;

@@ -11,7 +11,10 @@ use std::{
 
 use futures_util::future::BoxFuture;
 
-use super::{ErrorKind, Intent, LogStore, SessionRequests, Shared, StoreError, error::read_error};
+use super::{
+    ErrorKind, Intent, LogStore, SessionRequests, Shared, StoreError, error::read_error,
+    holds::is_hold_intact,
+};
 use crate::{
     id::{BootId, ClusterName, Scope},
     membership::{Join, MembershipError},
@@ -79,7 +82,7 @@ impl Evidence {
     }
 }
 
-/// Returns whether the store still has the session's generation and all writes seen so far.
+/// Returns whether the store still has the session's generation, its hold and all writes seen so far.
 pub(super) async fn is_intact<S: LogStore>(
     shared: &Shared<S>,
     connection: &S::Connection,
@@ -87,7 +90,8 @@ pub(super) async fn is_intact<S: LogStore>(
     let memory = lock(&shared.memory).clone();
     let stored = shared.store.read_generation(connection, &memory.known).await?;
     let is_older = stored.is_older_than(&memory) && !is_mutated("replica is taken to know all");
-    Ok(stored.decode_generation() == Some(shared.entered.life) && !is_older)
+    let has_all_writes = stored.decode_generation() == Some(shared.entered.life) && !is_older;
+    Ok(has_all_writes && is_hold_intact(shared, connection).await?)
 }
 
 /// Opens a reader on the server of `connection`, which has been checked for data loss.
@@ -114,7 +118,7 @@ pub(super) async fn confirmed<'a, S: SessionRequests, T: Send + 'a>(
     let reconnects = shared.reconnects.load(Ordering::Acquire);
     let outcome = S::replicated(shared, write).await?;
 
-    if shared.reconnects.load(Ordering::Acquire) != reconnects
+    if shared.reconnects.load(Ordering::SeqCst) != reconnects
         && !is_mutated("former server's reply counts")
     {
         let reason = "this member reconnected during the write".to_owned();

@@ -66,6 +66,11 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
         tries: u32,
     ) -> Result<Self::Connection, MembershipError>;
 
+    /// Returns whether a new connection is known to lead to the same server process as the session's previous one.
+    fn is_same_server(&self, _connection: &Self::Connection) -> bool {
+        false
+    }
+
     /// Opens another connection to the same server, so that long reads delay no other request.
     async fn open_reader(&self, beside: &Arc<Self::Connection>)
     -> Result<Self::Reader, StoreError>;
@@ -114,6 +119,15 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
         caller: &Caller<'_>,
         read_up_to: Option<i64>,
     ) -> Result<Heartbeat, StoreError>;
+
+    /// Raises the caller's hold counter to at least `counter`, and returns the stored one. Like a renewal, this request
+    /// works on any connection and on a full store, and does not queue behind records.
+    async fn raise_hold(
+        &self,
+        connection: &Self::Connection,
+        caller: &Caller<'_>,
+        counter: u64,
+    ) -> Result<u64, StoreError>;
 }
 
 /// A connection that reads snapshots and the log.
@@ -214,6 +228,15 @@ pub trait SessionRequests: LogStore {
     async fn expel(
         shared: &Shared<Self>,
         member: &MemberId,
+    ) -> Result<ExpelOutcome, MembershipError>;
+
+    /// Removes another member's session as failed and frees its claims, unless its hold counter is above `counter`.
+    ///
+    /// The request must use the connection that is current when it is made, so that it never reaches a later server.
+    async fn expel_unless_renewed(
+        shared: &Shared<Self>,
+        member: &MemberId,
+        counter: u64,
     ) -> Result<ExpelOutcome, MembershipError>;
 
     async fn append_segment(

@@ -26,7 +26,9 @@ use super::{
 };
 use crate::{
     id::{Incarnation, MemberId, MemberName},
-    membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
+    membership::{
+        Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session, holds::HoldDeadline,
+    },
     store::{
         ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Link, Presence,
         Witnesses, channel, encode, lock,
@@ -272,6 +274,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
             reconnects: AtomicU64::new(0),
             renew_early: Notify::new(),
             dumps: DumpPositions::default(),
+            hold_counter: AtomicU64::new(0),
+            hold_deadline: HoldDeadline::default(),
         });
         let mut feed = Feed::new(Arc::clone(&shared));
         feed.emit_snapshot(snapshot, self.entered.rolled_back);

@@ -85,7 +85,7 @@ pub(super) async fn keep_alive<S: SessionRequests>(
 /// lost response does not stop strict children.
 pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> Infallible {
     let ttl = shared.store.ttl();
-    let link = ConnectionId { boot: shared.me.boot, incarnation: shared.me.incarnation, number: 0 };
+    let link = shared.fallback_link();
     loop {
         shared.renewed.overdue(&*shared.clock, ttl).await;
         shared.log(Level::DEBUG, "lease renewal is overdue; trying a fallback connection");

@@ -9,6 +9,7 @@ mod entry;
 mod error;
 mod feed;
 mod generation;
+mod holds;
 mod interface;
 mod joining;
 mod lease;

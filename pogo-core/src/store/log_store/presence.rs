@@ -1,14 +1,16 @@
 //! Publishes a member's status and owned records.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::{SessionRequests, generation::confirmed, session::Handle};
+use super::{SessionRequests, Shared, generation::confirmed, session::Handle};
 use crate::{
     id::MemberId,
     membership::{
         self, ChallengeRecords, ExpelOutcome, MemberInfo, MemberStatus, MembershipError,
-        OwnedUpdate, Storage,
+        OwnedUpdate, Storage, holds::Holds,
     },
     mutant::is_mutated,
     record::Key,
@@ -80,6 +82,10 @@ impl<S: SessionRequests> membership::Presence for Handle<S> {
 
     fn challenge_records(&self) -> Option<ChallengeRecords> {
         Some(self.shared.events.challenge_records())
+    }
+
+    fn holds(&self) -> Option<Arc<dyn Holds>> {
+        Some(Arc::<Shared<S>>::clone(&self.shared))
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -2,7 +2,7 @@
 //!
 //! A new connection is used for requests only after checking that:
 //!
-//! 1. the store has the same generation and has lost no data;
+//! 1. the store has the same generation and has lost no data, and the member's hold is still valid;
 //! 2. the member is still registered;
 //! 3. the member's connection id has been updated, which fences writes from older connections.
 
@@ -88,9 +88,14 @@ async fn reopen<S: SessionRequests>(
     link: ConnectionId,
 ) -> Result<S::Connection, Disconnect> {
     let connection = shared.store.connect(Some(failed), tries).await.map_err(Disconnect::Broken)?;
-    shared.reconnects.fetch_add(1, Ordering::AcqRel);
+    shared.reconnects.fetch_add(1, Ordering::SeqCst);
     if !is_intact(shared, &connection).await.map_err(StoreError::disconnect_reason)? {
-        shared.log(Level::WARN, "the store has lost data: joining again");
+        let message = if shared.has_hold_lapsed() {
+            "this member has lost contact for longer than `failover` allows, and the server may have changed: joining again"
+        } else {
+            "the store has lost data: joining again"
+        };
+        shared.log(Level::WARN, message);
         return Err(Disconnect::Ended);
     }
     S::resume(shared, &connection, link).await.map_err(StoreError::disconnect_reason)?;

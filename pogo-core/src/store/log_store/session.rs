@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     id::MemberId,
-    membership::{Event, Health, MemberInfo, MemberStatus, MembershipError},
+    membership::{Event, Health, MemberInfo, MemberStatus, MembershipError, holds::HoldDeadline},
     store::{
         ConnectionId, FeedItem, JoinedGeneration, LastRenewal, Link, Log, Sender, ValueSizes,
         Witnesses, Written, lock,
@@ -55,6 +55,9 @@ pub struct Shared<S: LogStore> {
     /// Triggers a renewal, which reports the read position and so lets the log be trimmed.
     pub(super) renew_early: Notify,
     pub(super) dumps: DumpPositions,
+    /// The highest hold counter that a server has acknowledged.
+    pub(super) hold_counter: AtomicU64,
+    pub(super) hold_deadline: HoldDeadline,
 }
 
 /// Implements the presence, the records and the claims of a session.
@@ -83,6 +86,15 @@ impl<S: LogStore> Shared<S> {
     /// Returns the time until which the lease is known to be valid.
     pub fn lease_deadline(&self) -> Timestamp {
         self.renewed.sent() + self.store.ttl()
+    }
+
+    /// Returns the id for requests that the store accepts on any connection.
+    pub(super) const fn fallback_link(&self) -> ConnectionId {
+        ConnectionId { boot: self.me.boot, incarnation: self.me.incarnation, number: 0 }
+    }
+
+    pub(super) fn has_hold_lapsed(&self) -> bool {
+        self.clock.now().mono >= self.hold_deadline.get()
     }
 
     /// Records the log entry of an acknowledged write. 0 means that the request has changed nothing.

@@ -30,6 +30,7 @@ pub(super) struct Member {
     /// The end of the lease, on the lease clock.
     pub(super) expiry: Duration,
     pub(super) has_successor: bool,
+    pub(super) hold_counter: u64,
     pub(super) segments: BTreeMap<u64, Vec<u8>>,
 }
 

@@ -225,6 +225,7 @@ impl LogStore for Store {
                 connection,
                 expiry,
                 has_successor: false,
+                hold_counter: 0,
                 segments: BTreeMap::new(),
             };
             data.members.insert(member.id.name.clone(), member);
@@ -251,6 +252,23 @@ impl LogStore for Store {
             let next_expiry = data.members.values().map(|member| member.expiry).min();
             let repeat_after = next_expiry.map(|expiry| expiry.saturating_sub(now) + MILLISECOND);
             Ok(Heartbeat { newest: data.newest, repeat_after })
+        });
+        reply.await
+    }
+
+    async fn raise_hold(
+        &self,
+        connection: &Connection,
+        caller: &Caller<'_>,
+        counter: u64,
+    ) -> Result<u64, StoreError> {
+        let sender = Sender::of(caller);
+        let reply = connection.request(move |State { data, history, .. }| {
+            history.hold_requests += 1;
+
+            let member = sender.member(data)?;
+            member.hold_counter = member.hold_counter.max(counter);
+            Ok(member.hold_counter)
         });
         reply.await
     }
@@ -370,6 +388,24 @@ impl SessionRequests for Store {
             }
             if data.claims.values().any(|(holder, _)| *holder == member) {
                 return Ok(ExpelOutcome::HoldsClaim);
+            }
+
+            data.remove(&member, 'f');
+            Ok(ExpelOutcome::Expelled)
+        })
+        .await
+    }
+
+    async fn expel_unless_renewed(
+        shared: &Shared,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
+        let member = member.clone();
+        change(shared, move |State { data, .. }, _, _| {
+            let Some(stored) = data.member(&member) else { return Ok(ExpelOutcome::Absent) };
+            if stored.hold_counter > counter {
+                return Ok(ExpelOutcome::Renewed);
             }
 
             data.remove(&member, 'f');

@@ -54,6 +54,8 @@ pub(crate) struct History {
     pub(crate) renewals: BTreeMap<MemberId, Timestamp>,
     /// The time of each rollback or wipe.
     pub(crate) losses: Vec<Timestamp>,
+    /// The number of requests that have raised or read a hold counter.
+    pub(crate) hold_requests: usize,
 }
 
 #[derive(Debug, Default)]
