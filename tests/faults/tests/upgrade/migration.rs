@@ -54,7 +54,7 @@ fn migration_under_load_from_both_releases_fails_no_call() {
     while migration.try_wait().unwrap().is_none() {
         pay_next();
     }
-    assert_eq!(version(&cluster).as_deref(), Ok("2"));
+    assert_eq!(version(&cluster).as_deref(), Ok("3"));
     (0..ROUNDS).for_each(|_| pay_next());
 
     // The older release must also be able to join on the new schema.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use pogo_core::membership::DownReason;
+use pogo_core::membership::{DownReason, ExpelOutcome};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 
 use super::{PostgresServer, create, pair, quiet_member};
 use crate::{
     conformance_harness::SLACK,
+    holds::holds,
     members::{TTL, all_are_degraded, all_recover, assert_no_member_lost},
     redis::claim,
     supervisors::{Ledger, member_at, started},
@@ -110,4 +111,26 @@ async fn only_member_gets_its_name_back_although_that_outlasts_the_join_timeout(
     let builder = member_at(&server.url(""), "only", &Ledger::default());
     let member = started(builder.join_timeout(Duration::from_secs(3))).await;
     assert_eq!(member.members().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn hold_counter_rises_behind_a_blocked_write_and_defeats_a_waiting_expulsion() {
+    const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let server = PostgresServer::start().await;
+    let member = quiet_member(&server.endpoint(), "member").await;
+    let guardian = quiet_member(&server.endpoint(), "guardian").await;
+    let blocker = server.admin().await;
+    blocker.batch_execute("BEGIN; SELECT FROM pogo.scopes FOR UPDATE").await.unwrap();
+
+    let raise = async {
+        server.shows(WAITING, "2").await;
+        holds(&member).raise(1).await.unwrap();
+        blocker.batch_execute("ROLLBACK").await.unwrap();
+    };
+    let counters = holds(&guardian);
+    let (written, outcome, ()) =
+        tokio::join!(create(&member, "blocked"), counters.expel(&member.me, 0), raise);
+
+    written.unwrap();
+    assert_eq!(outcome.unwrap(), ExpelOutcome::Renewed);
 }

@@ -13,6 +13,7 @@ use pogo_membership_postgres::Schema;
 
 use super::{CLUSTER, PostgresServer, access::pogo, backend, create, quiet_member};
 use crate::{
+    holds::holds,
     members::{Member, WITHIN},
     redis::claim,
     strict::Process,
@@ -41,6 +42,29 @@ pub(super) async fn start_with_first_version() -> std::sync::Arc<PostgresServer>
         server.sql(&format!("GRANT {privilege} SCHEMA pogo TO shop")).await;
     }
     server
+}
+
+/// Starts a server with the schema of 0.7.0, and the same privileges.
+async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
+    const UNDO: &str = "DROP PROCEDURE pogo.raise_hold_v3, pogo.expel_unless_renewed_v3; \
+        ALTER TABLE pogo.leases DROP hold_counter; \
+        CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT 2'";
+
+    let server = start_with_first_version().await;
+    server.sql(&Schema::default().sql()).await;
+    server.sql(UNDO).await;
+    server
+}
+
+/// Checks that both requests of `failover` fail with the remedy.
+async fn assert_has_no_hold_counters(member: &Member) {
+    let raised = holds(member).raise(1).await.unwrap_err();
+    let expelled = holds(member).expel(&member.me, 1).await.unwrap_err();
+
+    for error in [raised, expelled] {
+        assert!(matches!(error, MembershipError::Unsupported { .. }), "{error}");
+        assert!(error.to_string().contains("`pogo schema`"), "{error}");
+    }
 }
 
 /// Reads and writes without a retry until `work` has ended, and returns its output.
@@ -104,6 +128,7 @@ async fn upgrade_disturbs_no_member_and_drops_the_samples_of_values() {
     assert_eq!(server.sql(HAS_SAMPLES).await, "t");
     let expulsion = member.presence.expel(&member.me).await;
     assert!(matches!(expulsion, Err(MembershipError::Unsupported { .. })), "{expulsion:?}");
+    assert_has_no_hold_counters(&member).await;
 
     under_load(&member, server.sql(&Schema::default().sql())).await;
     server.sql("ANALYZE").await;
@@ -114,6 +139,40 @@ async fn upgrade_disturbs_no_member_and_drops_the_samples_of_values() {
     assert_eq!(later.presence.expel(&member.me).await.unwrap(), ExpelOutcome::HoldsClaim);
     create(&member, "last").await.unwrap();
     assert_eq!(member.observed().reasons, [""; 0]);
+}
+
+#[tokio::test]
+async fn upgrade_of_version_2_locks_only_the_leases_and_needs_no_restart() {
+    const VIEWS_AND_GRANTS: &str = "SELECT relname, relfilenode, relacl, (SELECT xmin FROM pg_rewrite WHERE ev_class = c.oid) \
+        FROM pg_class c WHERE relnamespace = 'pogo'::regnamespace ORDER BY 1";
+    let server = start_with_second_version().await;
+    let member = quiet_member(&server.endpoint(), "member").await;
+    let guardian = quiet_member(&server.endpoint(), "guardian").await;
+    assert_has_no_hold_counters(&member).await;
+
+    let before = server.sql(VIEWS_AND_GRANTS).await;
+    let report = server.admin().await;
+    report.batch_execute("BEGIN; SELECT FROM pogo.entities").await.unwrap();
+    under_load(&member, server.sql(&Schema::default().sql())).await;
+    assert_eq!(server.sql(VIEWS_AND_GRANTS).await, before);
+
+    holds(&member).raise(1).await.unwrap();
+    assert_eq!(holds(&guardian).expel(&member.me, 0).await.unwrap(), ExpelOutcome::Renewed);
+    assert_eq!(member.observed().reasons, [""; 0]);
+    assert_eq!(holds(&guardian).expel(&member.me, 1).await.unwrap(), ExpelOutcome::Expelled);
+}
+
+#[tokio::test]
+async fn session_ends_if_a_restore_has_lost_the_migration_with_its_counter() {
+    let server = start_with_second_version().await;
+    let member = quiet_member(&server.endpoint(), "member").await;
+    server.back_up().await;
+    server.sql(&Schema::default().sql()).await;
+    holds(&member).raise(1).await.unwrap();
+
+    server.restore().await;
+
+    member.sees("the end of its session", |observed| observed.evicted).await;
 }
 
 #[tokio::test]
