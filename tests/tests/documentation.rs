@@ -367,7 +367,7 @@ fn every_rule_that_the_code_cites_is_explained() {
         .collect();
     let explained: BTreeSet<u32> =
         between(&algorithm, "## R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=49).collect(), "rules in design/algorithm");
+    assert_eq!(explained, (1..=50).collect(), "rules in design/algorithm");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
@@ -384,7 +384,7 @@ fn every_rule_that_the_code_cites_is_explained() {
 #[test]
 fn backend_mutants_match_the_documented_table() {
     let mut files = Vec::new();
-    for directory in LOGS.iter().chain(&["pogo-entity/src", "pogo-sim/src"]) {
+    for directory in LOGS.iter().chain(&["pogo-entity/src", "pogo-net/src", "pogo-sim/src"]) {
         source_files(&root().join(directory), &mut files);
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");

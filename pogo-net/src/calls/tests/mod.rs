@@ -10,14 +10,16 @@ use std::{
 use futures_util::{StreamExt, stream::BoxStream};
 use pogo_core::{
     id::{BootId, MemberId, MemberName, Scope},
-    membership::{Event, Join, MemberMetadata, Membership, NameChoice, Presence, Stream},
+    membership::{
+        Event, Join, MemberMetadata, MemberStatus, Membership, NameChoice, Presence, Stream,
+    },
     memory::MemoryBackend,
     time::{Clock, Now, Timestamp, WallTime},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::watch,
-    time::timeout,
+    time::{interval, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -167,6 +169,36 @@ async fn store_members_exchange_data_with_and_without_a_key() {
         drop(here);
         assert_eq!(there.read(&mut [0]).await.unwrap(), 0, "expected end of stream");
     }
+}
+
+#[tokio::test]
+async fn member_with_failover_finds_a_guardian_on_the_call_port() {
+    for config in [config(None), config(Some(7)), config(None).trust_store()] {
+        let store = MemoryBackend::isolated();
+        let guardian = Member::join(&store, 2, Some(config.clone())).await;
+        guardian.presence.set_status(MemberStatus::Active).await.unwrap();
+        assert_eq!(guardian.presence.holds().unwrap().deadline().get(), Timestamp::MAX);
+
+        let member = Member::join(&store, 1, config.failover(Duration::from_secs(2)).ok()).await;
+        let holds = member.presence.holds().unwrap();
+        assert_ne!(holds.deadline().get(), Timestamp::MAX);
+
+        let began = Instant::now();
+        let mut polls = interval(Duration::from_millis(10));
+        while let Some(obstacle) = holds.status().unwrap().obstacle {
+            assert!(began.elapsed() < WITHIN, "{obstacle}");
+            polls.tick().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn join_with_failover_needs_expulsion() {
+    let config = config(None).failover(Duration::from_secs(2)).unwrap().expel(false);
+    let calls = Calls::new("store");
+
+    let error = calls.prepare(Some(&config), &mut join_request(1), &[], TTL).await.unwrap_err();
+    assert!(error.to_string().contains("set `expel=yes`"), "{error}");
 }
 
 #[tokio::test]
