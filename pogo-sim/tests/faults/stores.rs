@@ -60,3 +60,35 @@ fn children_of_an_expelled_member_do_not_wait_for_its_lease() {
     let last_start = starts(&outcome).into_iter().map(|(it, _)| it).rfind(|it| *it < at(40_000));
     assert!((at(20_400)..at(21_000)).contains(&last_start.unwrap()), "{last_start:?}");
 }
+
+/// Returns a plan in which every member has `failover=2s`, and runs some of the children in `mode`.
+fn with_failover(mode: &str) -> String {
+    let settings = format!("set lease-ttl=15000ms\nset failover=2000ms\nset mode={mode}\n");
+    format!("{}3000 start m0 c0,c1,c2,c3,c4,c5,c6,c7,c8\n", three("store", &settings))
+}
+
+#[test]
+fn guardian_replaces_a_failed_member_after_its_failover() {
+    for mode in ["strict", "available"] {
+        for fault in ["crash m2 silent", "pause m2 8000ms", "cut m2"] {
+            let outcome = run(&format!("{}6000 {fault}\n30000 heal\n", with_failover(mode)));
+
+            let times = starts(&outcome).into_iter().map(|(time, _)| time);
+            let restarts: Vec<_> =
+                times.filter(|time| (at(6_000)..at(14_000)).contains(time)).collect();
+            let is_timely = |time| (at(7_700)..at(8_300)).contains(time);
+            assert!(
+                !restarts.is_empty() && restarts.iter().all(is_timely),
+                "{fault}: {restarts:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn short_faults_stop_no_child_of_a_member_with_failover() {
+    for fault in ["6000 pause m2 600ms", "6000 store outage\n12000 store back"] {
+        let outcome = run(&format!("{}{fault}\n30000 heal\n", with_failover("strict")));
+        assert_eq!(starts(&outcome).iter().filter(|(time, _)| *time < at(30_000)).count(), 9);
+    }
+}
