@@ -76,6 +76,18 @@ async fn lapsed_hold_resumes_on_the_same_server(store: Store) {
     assert!(survives_reconnection(&member, 2).await);
 }
 
+/// On etcd, this expulsion revokes no lease, like one whose guardian dies after the transaction.
+async fn session_that_its_watchers_have_expelled_raises_no_counter(store: Store) {
+    let server = store.start().await;
+    let watcher = join(store, &server.endpoints(), "watcher").await;
+    let member = join(store, &server.endpoints(), "member").await;
+    holds(&member).raise(1).await.unwrap();
+
+    assert_eq!(watcher.presence.expel(&member.me).await.unwrap(), ExpelOutcome::Expelled);
+
+    assert!(!survives_reconnection(&member, 2).await);
+}
+
 async fn full_store_keeps_counters_and_expels(store: Store) {
     let server = store.start_with(Setup::Fillable).await;
     let guardian = join(store, &server.endpoints(), "guardian").await;
@@ -106,4 +118,9 @@ on_each_store! {
 on_each_store! {
     etcd: "a full etcd rejects every write", redis: default, postgres: soak;
     full_store_keeps_counters_and_expels,
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    session_that_its_watchers_have_expelled_raises_no_counter,
 }

@@ -1,5 +1,9 @@
 use super::*;
-use crate::{id::FencingToken, membership::ClaimOutcome, memory::Crash};
+use crate::{
+    id::FencingToken,
+    membership::{ClaimOutcome, DownReason},
+    memory::Crash,
+};
 
 fn acquire(fixture: &mut Fixture, session: SessionId) -> ClaimOutcome {
     let answer = fixture.ask(session, &MembershipRequest::Acquire(vec![key("c")]));
@@ -159,4 +163,24 @@ fn acquire_is_unsupported_if_claims_are_disabled() {
     let Answer::Failed(error) = answer else { panic!("{answer:?}") };
     assert!(matches!(error, MembershipError::Unsupported { .. }), "{error}");
     assert_eq!(fixture.hub.lease_deadline(fixture.now.mono, a), None);
+}
+
+#[test]
+fn expulsion_across_a_partition_frees_the_claim_at_once() {
+    let mut fixture = Fixture::new();
+    let (holder, holder_id) = fixture.try_join(&NameChoice::Exactly(name("z")), 1).unwrap();
+    let (guardian, guardian_id) = fixture.try_join(&NameChoice::Exactly(name("a")), 2).unwrap();
+    token(&mut fixture, holder);
+    assert!(is_held(&mut fixture, guardian));
+    fixture.events(guardian);
+
+    fixture.hub.partition(fixture.now, &[names(&["a"]), names(&["z"])]);
+    let now = fixture.now.mono;
+    fixture.hub.raise_hold(now, holder, 1).expect_err("the claims are on the other side");
+    fixture.hub.expel_unless_renewed(now, holder, &guardian_id, 0).unwrap_err();
+    fixture.hub.expel_unless_renewed(now, guardian, &holder_id, 0).unwrap();
+
+    let events = fixture.events(guardian);
+    assert!(events.contains(&Event::MemberDown(holder_id, DownReason::Failed)), "{events:?}");
+    assert!(events.contains(&Event::ClaimFree(vec![key("c")])), "{events:?}");
 }
