@@ -221,7 +221,7 @@ impl Laws {
             Box::new(s13_legal_effects::LegalEffects::default()),
             Box::new(s01_at_most_one::AtMostOne::new(KILL_TIME, options.lease_ttl)),
             Box::new(s02_fencing::Fencing::new(KILL_TIME)),
-            Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
+            Box::new(s03_self_fence::SelfFence::new(options)),
             Box::new(s04_no_lost_change::NoLostChange::default()),
             Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
             Box::new(s06_only_requested_children::NoPhantom::default()),

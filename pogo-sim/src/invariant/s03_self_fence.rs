@@ -15,16 +15,19 @@ use pogo_core::{
 use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
+    plan::Options,
     trace_event::Fact,
 };
 
-/// A strict child may use at most the lease time divided by this number to stop.
+/// A strict child may use at most the lease time, or a shorter `failover`, divided by this number to stop.
 const STOP_BUDGET_DIVISOR: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct SelfFence {
     ledger: Ledger,
-    ttl: Duration,
+    options: Options,
+    /// The number of processes that each member has started.
+    starts: BTreeMap<MemberName, u64>,
     /// When each strict instance was asked to stop because its lease was expiring.
     told: BTreeMap<(MemberName, ChildId, RunId), Timestamp>,
     /// When each member was last paused or slowed.
@@ -34,11 +37,11 @@ pub(super) struct SelfFence {
 }
 
 impl SelfFence {
-    /// Creates the invariant for leases that last `ttl`.
-    pub(super) fn new(ttl: Duration) -> Self {
+    pub(super) fn new(options: &Options) -> Self {
         Self {
             ledger: Ledger::default(),
-            ttl,
+            options: options.clone(),
+            starts: BTreeMap::new(),
             told: BTreeMap::new(),
             stalled: BTreeMap::new(),
             jumped: BTreeMap::new(),
@@ -46,7 +49,7 @@ impl SelfFence {
     }
 
     fn allowances(&self, now: Timestamp, host: &MemberName, picture: &Picture) -> Allowances {
-        let is_recent = |at: &Timestamp| now <= *at + self.ttl;
+        let is_recent = |at: &Timestamp| now <= *at + self.options.lease_ttl;
         let is_slow = picture.hosts.get(host).is_some_and(|host| !host.slow.is_zero());
         Allowance::StalledProcess.when(is_slow || self.stalled.get(host).is_some_and(is_recent))
             | Allowance::ClockJump.when(self.jumped.get(host).is_some_and(is_recent))
@@ -66,8 +69,11 @@ impl SelfFence {
                 format_args!("{host} did not stop the child before its lease deadline"),
             );
         }
+        let start = self.starts.get(host).copied().unwrap_or_default();
+        let period = self.options.hold_of(host, start).unwrap_or(self.options.lease_ttl);
+
         // Allow for clock drift.
-        let given = one.plan.grace.min(self.ttl / STOP_BUDGET_DIVISOR).mul_f64(0.99);
+        let given = one.plan.grace.min(period / STOP_BUDGET_DIVISOR).mul_f64(0.99);
         match told {
             Some(told) if now.since(told) < given => {
                 let had = now.since(told);
@@ -97,6 +103,7 @@ impl Law for SelfFence {
             Fact::Paused { host } | Fact::Resumed { host } | Fact::Slowed { host, .. } => {
                 self.stalled.insert(host.clone(), now);
             }
+            Fact::Booted { host, .. } => *self.starts.entry(host.clone()).or_default() += 1,
             Fact::Jumped { host, .. } => drop(self.jumped.insert(host.clone(), now)),
             Fact::StopAsked { host, child, run, reason: "ownership lost" } => {
                 self.told.insert((host.clone(), child.clone(), *run), now);
@@ -129,7 +136,8 @@ mod tests {
     use super::{super::fixture::*, *};
 
     fn world() -> World<SelfFence> {
-        let mut world = World::of(SelfFence::new(Duration::from_secs(5)), &["a"]);
+        let options = Options { lease_ttl: Duration::from_secs(5), ..Options::default() };
+        let mut world = World::of(SelfFence::new(&options), &["a"]);
         let mut started = World::<SelfFence>::start_of("a", 1);
         started.exclusivity = Exclusivity::Strict;
         started.plan.grace = Duration::from_secs(9);

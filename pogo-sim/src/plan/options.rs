@@ -293,6 +293,12 @@ impl Options {
         self.failover.get(index).copied().filter(|failover| !failover.is_zero())
     }
 
+    /// Like [`failover_of`](Self::failover_of), but only on a store, and only if it shortens the lease (R50).
+    pub(crate) fn hold_of(&self, member: &MemberName, start: u64) -> Option<Duration> {
+        let failover = self.failover_of(member, start)?;
+        (self.backend == BackendKind::Store && failover < self.lease_ttl).then_some(failover)
+    }
+
     /// Returns the longest time until a silent member is declared failed. On gossip, this is at
     /// least the preset's window.
     pub(crate) fn noticed_within(&self) -> Duration {

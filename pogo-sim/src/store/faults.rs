@@ -248,6 +248,11 @@ impl StoreModel {
         self.reconnect_soon(now, |name| back.contains(name));
     }
 
+    /// Returns whether no partition separates two members.
+    pub(crate) fn are_on_one_side(&self, one: &MemberName, other: &MemberName) -> bool {
+        group_of(&self.faults.groups, one) == group_of(&self.faults.groups, other)
+    }
+
     /// Drops a member's pending watch events, which forces it to read a new snapshot.
     pub fn lose_events(&mut self, now: Timestamp, member: &MemberName) {
         let sessions = self.clients.iter().filter(|(_, client)| client.id.name == *member);

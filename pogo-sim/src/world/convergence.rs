@@ -101,6 +101,7 @@ impl World {
         self.check_operations_finished()?;
         self.check_holds_ended()?;
         self.check_sessions()?;
+        self.check_hold_deadlines()?;
         self.check_digests()?;
         self.check_rebalanced()?;
         if let Some(missing) = self.missing.as_ref().filter(|it| it.is_unchanged(self)) {

@@ -131,6 +131,8 @@ impl World {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
+                let failover = self.begin_holds(process, session, &me);
+                capabilities.failover = capabilities.failover.or(failover);
                 // A recent partition may have dropped the member's latest connection attempts.
                 let dialled = self.now.earlier_by(self.options.detection);
                 self.record_undiscovered_peers(host, self.oracle.has_healed_since(dialled));
@@ -143,6 +145,7 @@ impl World {
             BackendOutput::Answer(id, answer) => self.answer(process, id, answer),
             BackendOutput::Event(session, event) => {
                 if self.current(process).is_some_and(|up| up.session == Some(session)) {
+                    self.observe_for_holds(process, &event);
                     self.take_event(host, event);
                 }
             }
@@ -327,6 +330,9 @@ impl World {
                 let Some((process, up)) = self.process(name) else { return };
                 let Some(session) = up.session else { return };
                 self.backend.probe_all(self.now, &process, session, on);
+                if on {
+                    self.note_quorum_child(process);
+                }
             }
             Output::Rejoin => {
                 if let Some(up) = self.up(name) {
@@ -380,9 +386,12 @@ impl World {
     /// Passes a node its lease deadline and peer probe results, on its own clock.
     fn send_contact(&mut self, name: &MemberName) {
         let now = self.now;
-        let Some((_, up)) = self.process(name) else { return };
+        let Some((process, up)) = self.process(name) else { return };
         let (Some(session), clock) = (up.session, up.clock) else { return };
         let contact = self.backend.contact(now, session, clock);
+        if let Some((deadline, up)) = self.hold_deadline(&process).zip(self.up(name)) {
+            up.node.handle(clock.read(now), Input::Hold(deadline));
+        }
         self.contact_depth += 1;
         if self.contact_depth > MAX_CONTACT_DEPTH {
             let what = format!("{name} rereads its lease and probe results in an endless loop");

@@ -12,6 +12,7 @@ use super::{
     alarms::AlarmStep,
     backend::{BackendOutput, Session},
     clients::Attempt,
+    holds::HoldEvent,
 };
 use crate::plan::{Defect, Op};
 
@@ -69,6 +70,8 @@ pub(super) enum SimEvent {
     Resume(Process),
     /// A process checks whether its strict instances have reached their lease deadline (R16).
     Fence(Process),
+    /// A process's holder or guardian has an input (R50).
+    Hold(Process, HoldEvent),
     /// The deadline passes by which members must have replaced half-open streams.
     Noticed,
     /// A slow process handles an event that it had delayed.
@@ -91,6 +94,7 @@ impl SimEvent {
             | Self::Leave(process, _)
             | Self::Delivery(process, _)
             | Self::Fence(process)
+            | Self::Hold(process, _)
             | Self::Late(process, _) => Some(process),
             Self::Op(_)
             | Self::Restart(_)

@@ -68,8 +68,16 @@ pub(super) enum HoldEvent {
     /// The timer of the holder, which was set for this simulation time.
     Tick(Timestamp),
     Confirmed(Session, Write),
-    Ping { stream: u64, sent: Timestamp, ping: Ping },
-    Answer { stream: u64, sent: Timestamp, can_expel: bool },
+    Ping {
+        stream: u64,
+        sent: Timestamp,
+        ping: Ping,
+    },
+    Answer {
+        stream: u64,
+        sent: Timestamp,
+        can_expel: bool,
+    },
     Closed(u64),
     /// The timer of the guardian.
     Expiry(u64),

@@ -25,6 +25,7 @@ mod fatal_children;
 mod fenced_writes;
 mod gossip;
 mod healing;
+mod holds;
 mod host;
 mod lists;
 mod operator;
@@ -214,6 +215,7 @@ pub(crate) struct World {
     fatal: fatal_children::FatalChildren,
     crashes: crash_suspects::CrashSeries,
     lists: lists::Lists,
+    holds: holds::Holds,
     /// The latest snapshot that was saved.
     snapshot: Option<Rc<ClusterSnapshot>>,
 }
@@ -273,6 +275,7 @@ impl World {
             fatal: fatal_children::FatalChildren::default(),
             crashes: crash_suspects::CrashSeries::default(),
             lists: lists::Lists::new(plan),
+            holds: holds::Holds::default(),
             snapshot: None,
             options,
         }
@@ -317,6 +320,7 @@ impl World {
                 self.dispatch(event);
             }
             self.deliver_backend_outputs();
+            self.deliver_hold_responses();
             self.watch_feeds();
         }
         if self.violation.is_none() {
@@ -358,6 +362,7 @@ impl World {
             SimEvent::Delivery(process, what) => self.handle_backend_output(&process, what),
             SimEvent::Resume(process) => self.resume(&process),
             SimEvent::Fence(process) => self.fence(&process),
+            SimEvent::Hold(process, event) => self.on_hold_event(&process, event),
             SimEvent::Noticed => self.end_temporary_partition(),
             SimEvent::Late(process, event) => self.late(&process, *event),
         }

@@ -287,7 +287,8 @@ impl World {
         let lease = session.and_then(|session| self.backend.contact(now, session, clock).lease);
         let Some(lease) = lease.filter(|_| !strict.is_empty()) else { return };
         let margin = MIN_MARGIN.max(self.options.lease_ttl / 10);
-        let deadline = lease.earlier_by(margin);
+        let hold = self.hold_deadline(process).unwrap_or(Timestamp::MAX);
+        let deadline = lease.earlier_by(margin).min(hold);
         if clock.local_time(now) < deadline {
             if let Some(up) = self.current(process) {
                 up.is_fenced = true;

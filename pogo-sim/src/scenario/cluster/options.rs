@@ -75,6 +75,9 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
             // even without faults.
             options.lease_ttl = options.lease_ttl.max(30 * options.latency);
             options.detection = options.lease_ttl + Duration::from_secs(1);
+            // As the manual advises, `failover` covers 25 round trips.
+            options.failover = draw_failover(draws);
+            options.failover.retain(|time| time.is_zero() || *time >= 25 * options.latency);
             if draws.chance("cluster option", "best effort", 0, 250) {
                 options.strength = Strength::BestEffort;
             }

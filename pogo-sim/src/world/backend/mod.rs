@@ -251,6 +251,11 @@ impl Backend {
         matches!(self, Self::Gossip(_))
     }
 
+    /// Returns whether two members of a store reach each other's call ports.
+    pub(super) fn connects(&self, one: &MemberName, other: &MemberName) -> bool {
+        matches!(self, Self::Store(store) if store.model.are_on_one_side(one, other))
+    }
+
     /// Blocks or unblocks the given links.
     pub(super) fn set_cut(&mut self, now: Timestamp, (from, to): Links<'_>, cut: bool) {
         if let Self::Gossip(net) = self {
