@@ -4,7 +4,7 @@
 //! grace time left. A process that was paused or slow, or whose clock jumped, is exempt: the
 //! watchdog exists for those cases.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use pogo_core::{
     id::{ChildId, MemberName, RunId},
@@ -133,6 +133,8 @@ impl Law for SelfFence {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::{super::fixture::*, *};
 
     fn world() -> World<SelfFence> {
