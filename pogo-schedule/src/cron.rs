@@ -81,6 +81,11 @@ impl CronSchedule {
         std::iter::successors(self.after(time), |due| self.after(*due))
     }
 
+    /// Returns whether `time` is a due time.
+    pub(crate) fn names(&self, time: SystemTime) -> bool {
+        self.before(time) == Some(time)
+    }
+
     /// Formats a time in the schedule's time zone.
     pub(crate) fn show(&self, time: SystemTime) -> String {
         let local = self.local(time).map(|it| it.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string());

@@ -245,6 +245,16 @@ impl Schedule {
     }
 }
 
+/// Parses the [`identity`](Schedule::identity) of a stored schedule.
+pub(crate) fn parse_identity(identity: &str) -> Option<CronSchedule> {
+    if let Some(expression) = identity.strip_suffix(" None") {
+        return CronSchedule::new(expression, None).ok();
+    }
+
+    let (expression, zone) = identity.strip_suffix("\")")?.rsplit_once(" Some(\"")?;
+    CronSchedule::new(expression, Some(zone)).ok()
+}
+
 impl fmt::Debug for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Schedule").field("expression", &self.expression).finish_non_exhaustive()

@@ -4,6 +4,7 @@
 //! *launched* only when that state is stored, so a successor never starts it again by mistake.
 
 mod attempts;
+mod changes;
 mod queue;
 mod status;
 #[cfg(test)]
@@ -17,7 +18,6 @@ pub(crate) use self::status::Status;
 use crate::{
     Outcome, RunRecord, Schedule, ScheduleState,
     record::{from_millis, shorten, to_millis},
-    started::Started,
     state::{LastRun, Origin, Pending, Progress},
 };
 
@@ -98,7 +98,7 @@ impl<'a> Machine<'a> {
         state: ScheduleState,
         now: Now,
     ) -> Self {
-        let is_changed = state.schedule != schedule.identity;
+        let former = (state.schedule != schedule.identity).then(|| state.schedule.clone());
         let grace = match shutdown {
             Shutdown::Grace(grace) => grace,
             Shutdown::Immediate => Duration::ZERO,
@@ -122,11 +122,8 @@ impl<'a> Machine<'a> {
         };
         machine.finish(End::Interrupted(NO_RESULT.to_owned()), Vec::new());
         machine.progress.repeats.retain(|it| it.pending.failures < schedule.attempts);
-        if is_changed {
-            // A new or changed schedule starts now and does not catch up on earlier due times.
-            machine.skip_pending(|it| it.run.trigger.is_none(), "the schedule was changed");
-            machine.progress.started = Started::default();
-            machine.progress.cursor = to_millis(now.wall);
+        if let Some(identity) = former {
+            machine.take_over_from(&identity);
         }
         machine.set_cursor(from_millis(machine.progress.cursor));
         machine.advance(now);

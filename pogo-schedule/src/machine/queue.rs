@@ -12,11 +12,11 @@ use crate::{
 /// A run that could not start for longer than this is missed. It covers a normal failover, and the
 /// usual difference between the clocks of members.
 const LATE: Duration = Duration::from_secs(10);
-const MILLISECOND: Duration = Duration::from_millis(1);
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// The maximum number of waiting runs. Only a store that is slower than the schedule reaches it.
 const MAX_QUEUED: usize = 20;
 /// The maximum number of due times that are counted in one gap, because each has to be computed.
-const MAX_COUNTED: usize = 10_000;
+pub(super) const MAX_COUNTED: usize = 10_000;
 /// The number of withdrawn triggers that are remembered. A successor may still see them as raised.
 const REMEMBERED_TRIGGERS: usize = 16;
 
@@ -54,9 +54,14 @@ impl Machine<'_> {
         }
     }
 
+    /// Returns the latest due time that counts as missed if it has not started.
+    pub(super) fn missed_until(&self) -> SystemTime {
+        self.due_until() - LATE - MILLISECOND
+    }
+
     /// Returns whether a due time that was not yet queued has been missed.
     fn apply_missed_policy(&mut self) -> bool {
-        let limit = self.due_until() - LATE - MILLISECOND;
+        let limit = self.missed_until();
         let skips = self.schedule.missed == Missed::Skip;
         let missed = self.next_due.filter(|due| *due <= limit);
         let oldest =
@@ -125,7 +130,7 @@ impl Machine<'_> {
     }
 
     /// Queues a run. That needs no checkpoint, because a successor would find the same due time.
-    fn enqueue(&mut self, run: RunRecord, origin: Origin) {
+    pub(super) fn enqueue(&mut self, run: RunRecord, origin: Origin) {
         if origin != Origin::Trigger && self.progress.started.contains(run.due) {
             self.obstacle = Some(ALREADY_STARTED);
             return self.skip(run, ALREADY_STARTED);
@@ -142,7 +147,7 @@ impl Machine<'_> {
         }
     }
 
-    fn skip(&mut self, run: RunRecord, reason: &str) {
+    pub(super) fn skip(&mut self, run: RunRecord, reason: &str) {
         let reason = Some(reason.to_owned());
         self.record(
             RunRecord { outcome: Outcome::Skipped, reason, delayed: None, ..run },
@@ -218,7 +223,7 @@ impl Machine<'_> {
         if run.trigger.is_some() { run.due } else { run.due + self.schedule.offset }
     }
 
-    fn cause_of_delay(&self, due: SystemTime) -> &'static str {
+    pub(super) fn cause_of_delay(&self, due: SystemTime) -> &'static str {
         if due <= self.resumed_at {
             "the job was paused, moving or without a member that could run it"
         } else if self.storing_since.is_some() || self.stalled_at >= Some(due) {
@@ -230,6 +235,6 @@ impl Machine<'_> {
 }
 
 /// Returns whether the policy for missed runs applies. Triggered and repeated runs are never missed.
-const fn is_scheduled(pending: &Pending) -> bool {
+pub(super) const fn is_scheduled(pending: &Pending) -> bool {
     matches!(pending.origin, Origin::Due | Origin::Overlap)
 }

@@ -128,14 +128,84 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
 }
 
 #[test]
-fn changed_schedule_keeps_its_history_and_does_not_catch_up() {
+fn changed_schedule_owes_only_the_due_times_that_both_expressions_name() {
+    let state = new(&every(4)).state();
+    assert_eq!(resume(&every(6), &state, 19).run_all_at(19), [12]);
+    assert_eq!(resume(&every(5), &state, 19).outcomes(), []);
+
+    let zoned = Schedule::lenient("*/4 * * * * *", Some("Asia/Tokyo")).unwrap();
+    assert_eq!(resume(&every(6), &new(&zoned).state(), 19).run_all_at(19), [12]);
+}
+
+#[test]
+fn changed_schedule_applies_the_missed_policy_to_what_it_owes() {
+    let state = new(&every(60)).state();
+    for (missed, expected) in [
+        (Missed::RunOnce, vec![(60, Skipped, 2), (180, Delayed, 1), (240, Delayed, 1)]),
+        (Missed::Skip, vec![(60, Skipped, 3), (240, Delayed, 1)]),
+    ] {
+        assert_eq!(resume(&every(30).missed(missed), &state, 245).outcomes(), expected);
+    }
+}
+
+#[test]
+fn changed_schedule_keeps_a_waiting_run_only_if_it_names_its_due_time() {
+    let old = every(60);
+    let mut machine = new(&old);
+    machine.prepare_at(60);
+    machine.stop("drained");
+
+    assert_eq!(resume(&every(30), &machine.state(), 61).run_all_at(61), [60]);
+    assert_eq!(resume(&every(50), &machine.state(), 61).outcomes(), [(60, Skipped, 1)]);
+}
+
+#[test]
+fn changed_schedule_repeats_nothing_on_a_member_whose_clock_is_behind() {
+    let old = every(60);
+    let changed = every(30);
+    let mut machine = new(&old);
+    assert_eq!(machine.run_all_at(60), [60]);
+
+    for now in [40, 55] {
+        let mut successor = resume(&changed, &machine.state(), now);
+        assert_eq!(successor.start_at(60), None, "resumed at {now}");
+        assert_eq!(successor.run_all_at(90), [90]);
+    }
+}
+
+#[test]
+fn changed_schedule_starts_an_owed_run_after_its_jitter() {
+    let mut changed = every(50);
+    changed.offset = Duration::from_secs(30);
+
+    let mut machine = resume(&changed, &new(&every(100)).state(), 110);
+    assert_eq!(machine.start_at(129), None);
+    assert_eq!(machine.run_all_at(130), [100]);
+}
+
+#[test]
+fn stored_expression_that_cannot_be_parsed_owes_nothing_and_keeps_its_history() {
     let old = every(60);
     let changed = every(30).retry(true);
     let mut machine = new(&old);
     machine.start_at(60);
-    let mut machine = resume(&changed, &machine.state(), 200);
+    let mut state = machine.state();
+    state.schedule = "@fortnightly None".to_owned();
+
+    let mut machine = resume(&changed, &state, 200);
     assert_eq!(machine.run_all_at(210), [210]);
     assert_eq!(machine.outcomes()[0], (60, Interrupted, 1));
+}
+
+#[test]
+fn search_for_owed_due_times_is_bounded() {
+    let years = 3_650 * DAY;
+    let state = new(&every(1)).state();
+    let changed = every(2).missed(Missed::Skip);
+
+    let mut machine = resume(&changed, &state, years);
+    assert_eq!(machine.run_all_at(years).last(), Some(&years));
+    assert!(machine.progress.history.totals[&Skipped] <= 10_000);
 }
 
 #[test]

@@ -1,4 +1,5 @@
 //! Tests of schedules in clusters.
 
+mod deploys;
 mod members;
 mod paused;
