@@ -8,13 +8,13 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Everyday Commands",
         &["status", "kinds", "apply", "rollback", "children", "logs", "restart", "top", "agent"],
     ),
-    ("Change children", &["start", "replace", "pause", "resume", "stop", "trigger", "call"]),
+    (
+        "Change children",
+        &["start", "replace", "pause", "resume", "stop", "retire", "trigger", "call"],
+    ),
     ("Inspect children", &["lookup", "explain", "state", "export", "history", "events"]),
     ("Manage members", &["members", "cordon", "uncordon", "plan", "drain", "wait", "forget"]),
-    (
-        "Set up and back up",
-        &["snapshot", "retire", "keygen", "peer-id", "schema", "epoch", "completions"],
-    ),
+    ("Set up and back up", &["snapshot", "keygen", "peer-id", "schema", "epoch", "completions"]),
     ("Try and test", &["demo", "bench", "sim"]),
 ];
 

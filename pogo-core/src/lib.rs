@@ -31,6 +31,8 @@ pub mod record;
 pub mod runtime;
 #[doc(hidden)]
 pub mod shard;
+#[doc(hidden)]
+pub mod shell;
 pub mod spec;
 pub mod store;
 pub mod time;

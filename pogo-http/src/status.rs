@@ -385,6 +385,7 @@ pub(super) async fn show(
     status.notices.extend(supervisor.crash_suspects().await?.map(|it| it.to_string()));
     status.notices.extend(supervisor.fork_notice().await?);
     status.notices.extend(internal::collection_notice(supervisor).await?);
+    status.notices.extend(internal::job_notices(supervisor).await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));
     let status =

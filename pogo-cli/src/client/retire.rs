@@ -1,4 +1,4 @@
-//! `pogo retire`: deletes a sharded kind.
+//! `pogo retire`: deletes the children or entities of a kind.
 
 use clap::Args;
 use hyper::Method;
@@ -13,18 +13,21 @@ use super::{
 };
 use crate::text::{printable_name, segment};
 
-/// Deletes all entities of a sharded kind, and its shards
+/// Deletes all children or entities of a kind that the code no longer has
 ///
-/// First deploy a release without the kind, because no member may run it. Without --confirm, the command changes
-/// nothing, and names the number of entities.
+/// First deploy a release without the kind, because no live member may register it. Without --confirm, the command
+/// changes nothing, and names the number of children or entities. If the command is interrupted, run it again.
 ///
-/// The pending messages and effects of those entities are lost, and messages to them wait until they are dropped.
-/// If the command is interrupted, run it again.
+/// For a job, the kind is the name that was passed to `singleton`, `cron`, `tasks` or `tasks_from`. The command deletes
+/// its children with their state, including paused and idle ones, and the poller KIND.list.
+///
+/// A sharded kind loses its entities and shards. The pending messages and effects of those entities are lost, and
+/// messages to them wait until they are dropped.
 #[derive(Debug, Args)]
 pub(crate) struct RetireArgs {
-    /// The sharded kind
+    /// The kind
     kind: String,
-    /// Delete the kind if it has at most this many entities
+    /// Delete the kind if it has at most this many children or entities
     #[arg(long, value_name = "NUMBER")]
     confirm: Option<u64>,
     #[command(flatten)]
@@ -39,17 +42,23 @@ pub(crate) async fn run(args: RetireArgs) -> Result<Answered, ClientError> {
 
     let mut deleted = 0;
     loop {
-        let mut step: Retirement =
-            client.agent.request(Method::DELETE, &path, None).await.map_err(advise)?;
+        let mut step: Retirement = match client.agent.request(Method::DELETE, &path, None).await {
+            // The previous request has timed out while its last deletions were in progress.
+            Err(ClientError::Refused { code, .. }) if code == "unknown_kind" && deleted > 0 => {
+                Retirement::FINISHED
+            }
+            result => result.map_err(advise)?,
+        };
         deleted += step.deleted;
 
         if step.is_finished {
             step.deleted = deleted;
             let kind = printable_name(kind.as_str());
-            client.show(&step, |_| format!("{kind} is retired, and its entities are deleted\n"))?;
+            let text = format!("{kind} is retired, and its children or entities are deleted\n");
+            client.show(&step, |_| text)?;
             return Ok(Answered::Done);
         }
-        note(format_args!("retiring: {deleted} entities and forks are deleted"));
+        note(format_args!("retiring: {deleted} children, entities or forks are deleted"));
     }
 }
 
@@ -57,6 +66,10 @@ fn advise(error: ClientError) -> ClientError {
     let ClientError::Refused { error, code } = error else { return error };
     let error = match code.as_str() {
         "unconfirmed" => error.replace("confirm the number", "add --confirm"),
+        // Later releases also look for children, and say so.
+        "unknown_kind" if !error.ends_with("no child has that kind") => {
+            format!("{error}; to retire any other kind, use a member of a version after 0.7.0")
+        }
         "not_found" => {
             "this member has no sharded kinds: use one of version 0.7.0 or later".to_owned()
         }

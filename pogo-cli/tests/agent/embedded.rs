@@ -229,3 +229,33 @@ fn status_of_a_non_voter_shows_its_lost_quorum() {
     voter.kill();
     wait_for("it has none", || other.run(&["status"]).1.contains("no-quorum").then_some(()));
 }
+
+#[cfg(unix)]
+#[test]
+fn command_from_the_status_retires_a_removed_job_whatever_its_name() {
+    let kind = "-it's $(exit 1)";
+    let old =
+        member("retirement", "old").tasks(kind, [1, 2], |_: u8, cx: ChildContext| async move {
+            cx.stopping().await;
+            Ok(())
+        });
+    let old = Service::start(old);
+    let new = Service::start(member("retirement", "new"));
+    wait_for("the workers run", || {
+        (new.run(&["children"]).1.matches("running").count() == 2).then_some(())
+    });
+    assert!(new.expect(1, &["retire", "--confirm", "2", "--", kind]).contains("the member old"));
+
+    old.runtime.block_on(old.member.shutdown());
+    wait_for("the status has advice", || new.run(&["status"]).1.find("--confirm"));
+    let status = new.expect(1, &["status"]);
+    let advice = status.split('`').find(|it| it.starts_with("pogo retire --confirm")).unwrap();
+
+    let output = std::process::Command::new("sh")
+        .args(["-c", &advice.replacen("pogo", r#""$0""#, 1), env!("CARGO_BIN_EXE_pogo")])
+        .env("POGO_HTTP", new.server.address().unwrap().to_string())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{advice}: {output:?}");
+    assert!(!new.expect(0, &["status"]).contains("retire"));
+}

@@ -233,7 +233,7 @@ fn kind_without_members_is_visible_until_its_retirement_is_confirmed() {
     assert!(gateway.expect(0, &["explain", "cart/ada"]).contains("its shard cart@shard/"));
 
     let result = gateway.expect(0, &["retire", "cart", "--confirm", "3"]);
-    assert_eq!(result, "cart is retired, and its entities are deleted\n");
+    assert_eq!(result, "cart is retired, and its children or entities are deleted\n");
     wait_for_output(&gateway, 0, &["status"], "nothing needs attention");
     assert_eq!(listed(&gateway, &[]), "");
     assert!(gateway.expect(1, &["retire", "cart"]).contains("there is no sharded kind"));

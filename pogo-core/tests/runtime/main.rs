@@ -8,6 +8,7 @@ mod blocking;
 mod call_failures;
 mod calls;
 mod casts;
+mod changed_jobs;
 mod cluster;
 mod declared;
 mod deprecated;

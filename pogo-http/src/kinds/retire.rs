@@ -1,4 +1,4 @@
-//! Handler for `DELETE /v1/kinds/{kind}`, which retires a sharded kind.
+//! Handler for `DELETE /v1/kinds/{kind}`, which retires a kind.
 
 use std::time::Duration;
 
@@ -26,10 +26,16 @@ pub(crate) struct RetireQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Retirement {
-    /// The number of rows that this request has deleted, including forks and tombstones.
+    /// The number of children or rows that this request has deleted. Rows include forks and tombstones.
     pub deleted: u64,
     /// Whether the kind is gone. Otherwise repeat the request.
     pub is_finished: bool,
+}
+
+impl Retirement {
+    /// The response of a request that finds nothing left to delete.
+    #[doc(hidden)]
+    pub const FINISHED: Self = Self { deleted: 0, is_finished: true };
 }
 
 pub(crate) async fn retire(
@@ -45,7 +51,9 @@ pub(crate) async fn retire(
         Ok(result) => result.map(|()| true)?,
         Err(_late) if deleted > 0 => false,
         Err(_late) => {
-            let error = format!("the store has deleted no row within {STEP:?}: repeat the request");
+            let error = format!(
+                "the backend has confirmed no deletion within {STEP:?}: repeat the request"
+            );
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error));
         }
     };
@@ -60,10 +68,10 @@ impl From<RetireError> for ApiError {
                 Self::new(StatusCode::NOT_FOUND, "unknown_kind", text)
             }
             RetireError::InUse { .. } => Self::new(StatusCode::CONFLICT, "refused", text),
-            RetireError::Unconfirmed { entities, .. } => {
-                let text = format!(
-                    "nothing was changed: {text}; to proceed, confirm the number {entities}"
-                );
+            RetireError::Unconfirmed { entities: count, .. }
+            | RetireError::UnconfirmedChildren { children: count, .. } => {
+                let text =
+                    format!("nothing was changed: {text}; to proceed, confirm the number {count}");
                 Self::new(StatusCode::CONFLICT, "unconfirmed", text)
             }
             RetireError::Incomplete(_) | _ => {

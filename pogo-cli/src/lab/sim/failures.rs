@@ -6,6 +6,7 @@ use std::{
     time::Instant,
 };
 
+use pogo_core::shell::ShellWord;
 use pogo_sim::{
     runner::{Failure, PANIC},
     shrink,
@@ -107,13 +108,7 @@ fn save(dir: &Path, failure: &Failure) -> Result<PathBuf, (PathBuf, io::Error)> 
 
 /// Quotes a path so that a shell reads it as one word.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:=@%".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    ShellWord(&path.display().to_string()).to_string()
 }
 
 #[cfg(test)]

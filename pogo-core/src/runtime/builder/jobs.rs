@@ -16,7 +16,7 @@ use crate::{
             function::{IntoExit, cancel_at_stop},
         },
         error::StartError,
-        operations::polled_list::Poller,
+        operations::polled_list::{Poller, poller_name},
     },
     spec::{Args, ChildSpec, Exclusivity},
 };
@@ -35,7 +35,7 @@ impl<B: Backends> Builder<B> {
     /// A stop does not end work from `tokio::spawn` or tokio's `spawn_blocking`. Use [`ChildContext::spawn`] and
     /// [`ChildContext::spawn_blocking`] instead, or [`isolate`](Self::isolate) the function.
     ///
-    /// If a release removes this call, the child stays pending until you terminate it.
+    /// If a release removes this call, the child stays pending until you [retire](crate::runtime::Supervisor::retire_kind) its kind.
     ///
     /// # Examples
     /// ```
@@ -111,6 +111,7 @@ impl<B: Backends> Builder<B> {
     /// |---|---|
     /// | An element changes | Its child restarts with its state |
     /// | An element disappears | Its child stops. The state stays for the [`retention`](Self::retention) |
+    /// | All elements disappear | The poller also logs a warning, and `pogo status` has a notice |
     /// | Nothing changes | The backend gets no request |
     /// | `load` fails, or takes longer than both 30 s and `interval` | No child changes. The poller is unhealthy, and retries after 1 s, 2 s and so on, up to `interval` |
     /// | An element is invalid, or different elements have one key | That child stays as it is, and the others follow the list. The poller is unhealthy |
@@ -180,7 +181,7 @@ impl<B: Backends> Builder<B> {
             if self.sets.contains_key(poller.kind.as_str()) {
                 return Err(StartError::TwoLists { kind: poller.kind.clone() });
             }
-            let name = poller_name(poller);
+            let name = poller_name(poller.kind.as_str());
             let spec = sole_child(&name)?;
             self.sets.entry(name).or_default().push(spec);
         }
@@ -209,15 +210,11 @@ impl<B: Backends> Builder<B> {
                 self.polled_modes.extend(spec.exclusivity);
             }
 
-            self =
-                self.kind_fn(poller_name(&poller), move |(): (), cx| Arc::clone(&poller).run(cx));
+            let name = poller_name(poller.kind.as_str());
+            self = self.kind_fn(name, move |(): (), cx| Arc::clone(&poller).run(cx));
         }
         Ok(self)
     }
-}
-
-fn poller_name(poller: &Poller) -> String {
-    format!("{}.list", poller.kind)
 }
 
 /// Returns the spec of a child without arguments, whose id is its kind.

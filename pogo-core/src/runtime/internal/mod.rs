@@ -23,7 +23,7 @@ use super::{
     driver::startup::launch_in_virtual_time,
     error::{StartError, Stopped},
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
-    operations::{polled_list::Poller, reachability},
+    operations::{list_sources, polled_list::Poller, reachability, removed_kinds},
 };
 pub use crate::node::features::{
     rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
@@ -137,6 +137,14 @@ pub async fn list_conflicts(member: &Supervisor<()>) -> Result<Vec<ListConflict>
 )]
 pub async fn collection_notice(member: &Supervisor<()>) -> Result<Option<String>, Stopped> {
     member.read(move |node| node.collection_notice()).await
+}
+
+/// Returns the notices for operators about polled lists, and about kinds that no member registers.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn job_notices(member: &Supervisor<()>) -> Result<Vec<String>, Stopped> {
+    member.read(|node| [list_sources::notices(node), removed_kinds::notices(node)].concat()).await
 }
 
 /// Returns the names that an operator has forgotten.

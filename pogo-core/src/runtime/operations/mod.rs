@@ -6,9 +6,11 @@
 pub(super) mod apply;
 pub(super) mod declared;
 mod deploy_records;
+pub(super) mod list_sources;
 pub(super) mod mode_changes;
 pub(super) mod polled_list;
 pub(super) mod reachability;
+pub(super) mod removed_kinds;
 pub(super) mod rows;
 pub(super) mod shards;
 pub(super) mod snapshot;

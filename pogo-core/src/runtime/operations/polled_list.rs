@@ -40,6 +40,11 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after a failed poll. It doubles up to the interval.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
+/// Returns the id and kind of the child that polls the list of `kind`.
+pub(in crate::runtime) fn poller_name(kind: &str) -> String {
+    format!("{kind}.list")
+}
+
 /// Changes the settings of a spec.
 pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
 
@@ -176,8 +181,14 @@ impl Poller {
         }
 
         *applied = None;
+        let is_empty = specs.is_empty() && options.keep.is_empty();
         match apply::run(member.clone(), caller, specs, &options).await {
-            Ok(report) if report.superseded_by.is_none() => *applied = Some(ours),
+            Ok(report) if report.superseded_by.is_none() => {
+                if is_empty && !report.stopped.is_empty() {
+                    warn_of_empty_list(set, report.stopped.len());
+                }
+                *applied = Some(ours);
+            }
             // Another poller has stored a list. The next poll continues from its revision.
             Ok(_) | Err(ApplyError::RevisionConflict { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -258,6 +269,15 @@ fn is_in_effect(node: Inspect<'_>, specs: Vec<ChildSpec>, options: ApplyOptions)
 
     node.plan_removals(&listed, &list).is_empty()
         && node.plan_list(specs, &list).iter().all(|it| matches!(it.action, Ok(Action::Keep)))
+}
+
+fn warn_of_empty_list(set: &SetName, stopped: usize) {
+    tracing::warn!(
+        target: LOG,
+        set = %Escaped(set),
+        stopped,
+        "the query has returned no rows, so all its workers are stopped; if that is not intended, check the query and its data"
+    );
 }
 
 fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>) {

@@ -1,4 +1,4 @@
-//! Removes a sharded kind with its rows and shards.
+//! Removes a kind. A sharded one loses its rows and shards, and any other its [children](super::super::removed_kinds).
 
 use super::mismatch;
 use crate::{
@@ -16,14 +16,14 @@ use crate::{
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RetireError {
-    /// The store has no sharded kind with this name.
-    #[error("there is no sharded kind {kind:?}")]
+    /// The kind is not sharded, and has no children.
+    #[error("there is no sharded kind {kind:?}, and no child has that kind")]
     #[non_exhaustive]
     NotSharded {
         /// The kind.
         kind: Kind,
     },
-    /// A live member runs the kind. If it has joined during the retirement, some entities may have been deleted.
+    /// A live member runs the kind. If it has joined during the retirement, some children or entities may have been deleted.
     #[error("the member {member} runs the kind {kind:?}: first deploy a release without it")]
     #[non_exhaustive]
     InUse {
@@ -46,6 +46,15 @@ pub enum RetireError {
     /// A request has kept failing, or the supervisor has stopped. Repeat the retirement to finish it.
     #[error("the retirement has not finished: {0}")]
     Incomplete(#[from] SnapshotError),
+    /// The kind is not sharded, and has more children than the caller has confirmed. Nothing was changed.
+    #[error("this deletes the children of the kind {kind:?} with their state, {children} in all")]
+    #[non_exhaustive]
+    UnconfirmedChildren {
+        /// The kind.
+        kind: Kind,
+        /// The number of its children, including the poller of its list.
+        children: u64,
+    },
 }
 
 impl From<Stopped> for RetireError {
@@ -54,26 +63,33 @@ impl From<Stopped> for RetireError {
     }
 }
 
-/// # Retire a sharded kind
+/// # Retire a kind
 impl<B> Supervisor<B> {
-    /// Deletes all entities of a sharded kind, with their messages and forks, and then its shards. The name can then be used
-    /// for a kind of either home.
+    /// Deletes everything of a kind that no live member registers, such as a job that a release has removed.
     ///
-    /// `confirmed` is the most entities that the caller expects to lose. An estimated count may exceed it by a quarter. Pass `None`
-    /// to learn the number from the error. The method calls `progress` with the number of rows that it has deleted so far.
+    /// * A sharded kind loses all entities, with their messages and forks, and then its shards. The name can then be used for a kind
+    ///   of either home.
+    /// * Any other kind loses its children and their state, as with [`terminate_child`](Self::terminate_child). That includes paused and
+    ///   idle children, and the [poller](crate::runtime::Builder::declare_from) `<kind>.list`. Children that have already ended are
+    ///   not affected.
+    ///
+    /// `confirmed` is the most entities or children that the caller expects to lose. An estimated count may exceed it by a quarter. Pass
+    /// `None` to learn the number from the error. The method calls `progress` with the number of rows or children that it has deleted so far.
     ///
     /// # Errors
     /// Returns [`RetireError`], for example while a member runs the kind.
     ///
     /// # Cancel safety
-    /// If the future is dropped, only some entities may have been deleted. Repeat the call to finish.
+    /// If the future is dropped, only some entities or children may have been deleted. Repeat the call to finish.
     pub async fn retire_kind(
         &self,
         kind: &Kind,
         confirmed: Option<u64>,
         mut progress: impl FnMut(u64),
     ) -> Result<(), RetireError> {
-        let Census { home, rows: entities, .. } = self.census_of(kind).await?;
+        let Some(Census { home, rows: entities, .. }) = self.census_of(kind).await? else {
+            return self.retire_children(kind, confirmed, progress).await;
+        };
         self.check_unused(kind).await?;
 
         let is_estimate = entities >= COUNT_LIMIT.into();
@@ -105,15 +121,14 @@ impl<B> Supervisor<B> {
         Ok(())
     }
 
-    async fn census_of(&self, kind: &Kind) -> Result<Census, RetireError> {
+    async fn census_of(&self, kind: &Kind) -> Result<Option<Census>, RetireError> {
         let has_homes = !self.stored_homes().await?.is_empty();
         let kinds = if has_homes { self.retrying(|| self.census()).await? } else { Vec::new() };
 
-        let found = kinds.into_iter().find(|it| it.home.kind == *kind);
-        found.ok_or_else(|| RetireError::NotSharded { kind: kind.clone() })
+        Ok(kinds.into_iter().find(|it| it.home.kind == *kind))
     }
 
-    async fn check_unused(&self, kind: &Kind) -> Result<(), RetireError> {
+    pub(in crate::runtime) async fn check_unused(&self, kind: &Kind) -> Result<(), RetireError> {
         self.retrying(|| self.check_synced()).await?;
 
         let user = self.members().await?.into_iter().find(|it| it.kinds.contains(kind));
