@@ -12,8 +12,8 @@ use pogo_core::{
     spec::{ChildSpec, Exclusivity, Shutdown},
 };
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
-use pogo_test_support::{by_tier, seeds};
-use tokio::time::{sleep, timeout};
+use pogo_test_support::{by_depth, by_tier, seeds};
+use tokio::time::timeout;
 
 use crate::{Missed, Outcome, Overlap, Run, RunRecord, Schedule, ScheduleState};
 
@@ -79,7 +79,6 @@ impl Job {
     async fn work(&self, run: Run) -> Exit {
         self.starts.lock().unwrap().push(run.due());
         if timeout(self.run_time, run.stopping()).await.is_ok() {
-            sleep(SECOND / 10).await;
             return Err("it was asked to stop".into());
         }
         Ok(())
@@ -219,7 +218,7 @@ impl Deployment {
 
 #[test]
 fn due_time_that_both_releases_name_gets_exactly_one_outcome() {
-    for seed in seeds(by_tier(3, 1_000)) {
+    for seed in seeds(by_tier(by_depth(2, 3), 1_000)) {
         let mut deployment = Deployment::start(seed);
         deployment.cluster.run_for(QUIET_TIME).unwrap();
 
