@@ -579,8 +579,11 @@ impl ChildSpec {
         self.exclusivity == Some(Exclusivity::Singleton)
     }
 
-    pub(crate) fn eq_ignoring_labels(&self, other: &Self) -> bool {
-        *self == Self { labels: self.labels.clone(), ..other.clone() }
+    /// Returns whether the specs differ in their labels or grace period, and in nothing else.
+    pub(crate) fn differs_only_in_labels_or_grace(&self, other: &Self) -> bool {
+        self != other
+            && *self
+                == Self { labels: self.labels.clone(), shutdown: self.shutdown, ..other.clone() }
     }
 
     /// Checks the spec against the [`limits`].

@@ -76,7 +76,7 @@ where
     // Times are stored in milliseconds.
     let now = || Now { wall: from_millis(to_millis(wall())), mono: start.elapsed() };
     let state = cx.inherited()?.unwrap_or_default();
-    let machine = Machine::resume(schedule, cx.spec().shutdown, state, now());
+    let machine = Machine::resume(schedule, cx.grace_period(), state, now());
     let mut driver = Driver {
         schedule,
         cx,
@@ -102,6 +102,7 @@ where
     while driver.stop.is_none() || driver.job.is_some() {
         driver.start_requests();
         let wake = driver.wait().await;
+        driver.machine.set_shutdown(cx.grace_period());
         driver.machine.advance(now());
         driver.handle(wake);
         if let Some(due) = driver.machine.launch() {

@@ -54,7 +54,7 @@ pub enum ClientCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Updates the spec of an existing child and restarts it, unless only labels change
+    /// Updates the spec of an existing child and restarts it, unless only labels or the grace period change
     ///
     /// Only the given options change. Use `pogo lookup ID --spec` to see the full spec.
     Replace {

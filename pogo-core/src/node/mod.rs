@@ -322,6 +322,7 @@ impl Node {
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
             Input::DelayDeparture(grace) => self.departure.delay = grace,
+            Input::ChecksPassed => self.on_checks_passed(),
         }
     }
 

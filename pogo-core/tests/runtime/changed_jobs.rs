@@ -156,3 +156,32 @@ async fn poller_of_a_list_that_has_become_fixed_is_retired_without_its_workers()
     statuses(&new, 1).await;
     has_notices(&new, &[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn poller_applies_nothing_while_a_member_declares_a_fixed_list() {
+    let cluster = Cluster::new();
+    let old = ready(cluster.member("old").tasks("feed", [0, 1], worker)).await;
+    statuses(&old, 2).await;
+
+    let (queried, mut queries) = watch::channel(0);
+    let load = move || {
+        queried.send_modify(|count| *count += 1);
+        future::ready(io::Result::Ok(vec![0, 1, 2]))
+    };
+    let new = ready(cluster.member("new").tasks_from("feed", INTERVAL, load, worker)).await;
+    queries.wait_for(|count| *count > 2).await.unwrap();
+
+    assert_eq!(new.lookup(&id("feed/2")).await.unwrap(), None);
+    assert_eq!(new.ending(&id("feed/2")).await.unwrap(), None);
+    assert_eq!(new.lookup(&id("feed.list")).await.unwrap().unwrap().unhealthy, None);
+    for member in [&old, &new] {
+        has_notices(member, &["set feed follows the fixed list of old"]).await;
+    }
+
+    old.shutdown().await;
+    statuses(&new, 3).await;
+    has_notices(&new, &[]).await;
+
+    let _rolled_back = ready(cluster.member("old").tasks("feed", [0, 1], worker)).await;
+    new.wait_gone(&id("feed/2"), WITHIN).await.unwrap();
+}

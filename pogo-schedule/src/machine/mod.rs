@@ -99,14 +99,9 @@ impl<'a> Machine<'a> {
         now: Now,
     ) -> Self {
         let former = (state.schedule != schedule.identity).then(|| state.schedule.clone());
-        let grace = match shutdown {
-            Shutdown::Grace(grace) => grace,
-            Shutdown::Immediate => Duration::ZERO,
-            Shutdown::Unbounded | _ => Duration::MAX,
-        };
         let mut machine = Self {
             schedule,
-            grace,
+            grace: grace_of(shutdown),
             now,
             last: state.last.clone(),
             progress: state.into_progress(),
@@ -128,6 +123,11 @@ impl<'a> Machine<'a> {
         machine.set_cursor(from_millis(machine.progress.cursor));
         machine.advance(now);
         machine
+    }
+
+    /// Follows the child's grace period, which can change without a restart.
+    pub(crate) const fn set_shutdown(&mut self, shutdown: Shutdown) {
+        self.grace = grace_of(shutdown);
     }
 
     /// Sets the time, and handles the due times and deadlines that have passed.
@@ -326,5 +326,13 @@ impl<'a> Machine<'a> {
         self.progress.record(&run, output);
         self.events.push(run);
         self.is_dirty = true;
+    }
+}
+
+const fn grace_of(shutdown: Shutdown) -> Duration {
+    match shutdown {
+        Shutdown::Grace(grace) => grace,
+        Shutdown::Immediate => Duration::ZERO,
+        Shutdown::Unbounded | _ => Duration::MAX,
     }
 }

@@ -85,11 +85,17 @@ impl Job {
     }
 
     /// Checks the due times that both releases name, and returns their number.
-    fn check(&self, context: &str) -> usize {
+    fn check(&self, mode: Exclusivity, context: &str) -> usize {
         let starts = self.starts.lock().unwrap();
         let outcomes = self.outcomes.lock().unwrap();
         let distinct: BTreeSet<_> = starts.iter().collect();
         assert_eq!(distinct.len(), starts.len(), "{context}: a due time has run twice");
+
+        // Only a quorum run restarts for a grace period, and only for a shorter one.
+        let is_replaced = |run: &&RunRecord| run.reason.as_deref() == Some("the job was replaced");
+        if mode == Exclusivity::Strict || self.old.grace == self.new.grace {
+            assert_eq!(outcomes.iter().find(is_replaced), None, "{context}");
+        }
 
         let first = outcomes.iter().map(|it| it.due).min().unwrap();
         let last = outcomes.iter().map(|it| it.due).max().unwrap() - QUIET_TIME / 3;
@@ -209,7 +215,7 @@ impl Deployment {
         if count == self.members.len() {
             for spec in self.specs(is_new) {
                 let member = self.cluster.supervisor(&self.members[0]).unwrap();
-                let replacement = async move { member.replace_child(spec).await };
+                let replacement = async move { member.start_or_replace(spec).await };
                 self.cluster.block_on(replacement).unwrap().unwrap();
             }
         }
@@ -232,7 +238,7 @@ fn due_time_that_both_releases_name_gets_exactly_one_outcome() {
 
         for (index, job) in deployment.service.jobs.iter().enumerate() {
             let context = format!("seed {seed}, job {index}");
-            assert!(job.check(&context) > 0, "{context}: no due time was checked");
+            assert!(job.check(deployment.mode, &context) > 0, "{context}: no due time was checked");
         }
     }
 }

@@ -47,6 +47,12 @@ async fn work(behaviour: &str, run: Run) -> Exit {
     match behaviour {
         "panics" => panic!("out of paper"),
         "hangs" => std::future::pending().await,
+        "cleans up" => {
+            run.stopping().await;
+            // Without a grace period, the scheduler would drop the job before it polls it again.
+            tokio::task::yield_now().await;
+            Ok(())
+        }
         _ => Ok(()),
     }
 }
@@ -103,6 +109,21 @@ async fn paused_job_shows_its_history_and_refuses_triggers() {
     wait_until(&member, &id, |it| it.status == Status::Paused).await;
     assert_eq!(timeout(WITHIN, hung.wait()).await.unwrap().unwrap().outcome, Outcome::Interrupted);
     assert!(matches!(trigger(&member, &id).await, Err(JobError::Paused(_))));
+}
+
+#[tokio::test]
+async fn run_survives_a_changed_grace_period_and_then_gets_it() {
+    let member = join("grace", "a", 1).await;
+    let id = start(&member, "cleans up", Restart::Permanent).await;
+    let mut triggered = trigger(&member, &id).await.unwrap();
+    assert_eq!(trigger(&member, &id).await.unwrap().run().outcome, Outcome::Skipped);
+
+    let spec = ChildSpec::clone(&member.spec(&id).await.unwrap().unwrap());
+    member.replace_child(spec.shutdown(Shutdown::Grace(WITHIN))).await.unwrap();
+    member.pause_child(&id).await.unwrap();
+
+    let run = timeout(WITHIN, triggered.wait()).await.unwrap().unwrap();
+    assert_eq!((run.outcome, run.reason), (Outcome::Succeeded, None));
 }
 
 #[tokio::test]

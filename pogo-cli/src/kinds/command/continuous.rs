@@ -50,7 +50,7 @@ pub(super) async fn run(
         exit = process.exit() => Some(exit),
         _ = cx.stopping() => None,
         error = unhealthy => {
-            stop_unhealthy(process, cx.spec().shutdown).await;
+            stop_unhealthy(process, cx.grace_period()).await;
             capture.write(Pen::Pogo, "stopped because its health check failed".to_owned());
             return Err(error);
         }
@@ -101,7 +101,7 @@ pub(super) async fn finish_expired(
 ) -> Exit {
     capture.write(Pen::Pogo, DeadlineExpired.to_string());
     let grace =
-        if let Shutdown::Grace(grace) = cx.spec().shutdown { grace } else { DESCENDANTS_TIMEOUT };
+        if let Shutdown::Grace(grace) = cx.grace_period() { grace } else { DESCENDANTS_TIMEOUT };
     drop(timeout(grace, process.gone()).await);
     drop(process);
     timeout(STOP_REQUEST_TIMEOUT, cx.stopping()).await.map_err(|_elapsed| DeadlineExpired)?;

@@ -136,7 +136,7 @@ async fn execute(
     process.terminate();
     // After a stop request, the scheduler enforces the grace period. This timeout covers processes
     // that the program left behind. Its minimum leaves time to read the last output.
-    let grace = match cx.spec().shutdown {
+    let grace = match cx.grace_period() {
         Shutdown::Grace(grace) => grace.max(DESCENDANTS_TIMEOUT),
         Shutdown::Unbounded => Duration::MAX,
         Shutdown::Immediate | _ => DESCENDANTS_TIMEOUT,

@@ -93,7 +93,7 @@ impl Drop for ReportedProcess<'_> {
             _ if cleanup.was_fenced => warn("it was still running at the lease or quorum deadline"),
             Stage::Exited { .. } => {}
             _ if cleanup.is_complete => {}
-            _ if self.cx.spec().shutdown == Shutdown::Immediate => {
+            _ if self.cx.grace_period() == Shutdown::Immediate => {
                 let text = format!("killed with SIGKILL{cause}: the spec has no grace period");
                 self.capture.write(Pen::Pogo, text);
             }

@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
+use super::Local;
 use crate::{
     id::BootId,
     membership::Health,
@@ -10,7 +11,7 @@ use crate::{
         cluster::{Leaving, Members, Pools, Session},
         disruption::Disruptions,
         send_queue::SendQueue,
-        takeover::{Liveness, Requirement},
+        takeover::{Liveness, Requirement, Takeover},
     },
     spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
     time::{Now, Timestamp},
@@ -28,6 +29,7 @@ pub(in crate::node) struct MemberFacts<'a> {
     pub(in crate::node) liveness: &'a Liveness,
     /// How many times this member has gained a quorum (R17).
     pub(in crate::node) quorum_gains: u64,
+    pub(in crate::node) takeover: &'a Takeover,
     pub(in crate::node) leaving: Leaving,
     pub(in crate::node) send_queue: &'a SendQueue,
     pub(in crate::node) disruptions: &'a Disruptions,
@@ -45,10 +47,15 @@ impl MemberFacts<'_> {
     /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
     /// noticed late, for example after a pause, a strict run gets only the time that remains until
     /// its deadline.
-    pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
+    pub(super) fn last_grace(&self, local: &Local) -> Shutdown {
+        let spec = local.spec();
         let Some(requirement) = self.requirement_of(spec) else { return spec.shutdown };
-        if spec.shutdown == Shutdown::Immediate {
-            return spec.shutdown;
+        let shutdown = match requirement {
+            Requirement::Lease { .. } => spec.shutdown,
+            Requirement::Quorum { .. } => local.first_shutdown(),
+        };
+        if shutdown == Shutdown::Immediate {
+            return shutdown;
         }
 
         let now = self.now.mono;
@@ -56,14 +63,29 @@ impl MemberFacts<'_> {
         let until = self.liveness.until(requirement, self.members);
         let late = if is_over { now.since(until) } else { Duration::ZERO };
 
-        Shutdown::Grace(self.liveness.backend.last_grace(requirement, spec.shutdown, late))
+        Shutdown::Grace(self.liveness.backend.last_grace(requirement, shutdown, late))
+    }
+
+    /// Returns the longest grace period that a successor is known to wait for. A quorum run that has adopted a longer one
+    /// keeps its first until a quorum has confirmed the change (R17).
+    pub(super) fn confirmed_shutdown(&self, local: &Local) -> Shutdown {
+        let spec = local.spec();
+        let needs_quorum = matches!(self.requirement_of(spec), Some(Requirement::Quorum { .. }));
+
+        if needs_quorum && self.takeover.prior_graces().contains(&spec.id) {
+            local.first_shutdown()
+        } else {
+            spec.shutdown
+        }
     }
 
     /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
     /// results that were read last (R17).
-    pub(super) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
-        let until = self.requirement_of(spec).map(|it| self.liveness.until(it, self.members));
-        until.unwrap_or(Timestamp::MAX) + self.liveness.backend.grace_after_loss(spec.shutdown)
+    pub(super) fn takeover_time(&self, local: &Local) -> Timestamp {
+        let until =
+            self.requirement_of(local.spec()).map(|it| self.liveness.until(it, self.members));
+        let grace = self.liveness.backend.grace_after_loss(self.confirmed_shutdown(local));
+        until.unwrap_or(Timestamp::MAX) + grace
     }
 
     /// Returns how many members must have a checkpoint of `spec`, if the backend does not decide that itself.

@@ -30,7 +30,8 @@ impl Node {
     pub(in crate::node) fn try_settle(&mut self) {
         if self.session.is_live() && self.members.try_settle(self.now.mono) {
             self.timers.disarm(&Timer::Settle);
-            self.session.settled_once = true;
+            // The views have yet to agree on a member that is still joining.
+            self.session.settled_once |= !self.config.awaits_checks;
             self.children.unblock();
         } else if self.members.is_settling() && !self.session.is_live() {
             // The session ended. The next session restarts the settling period.

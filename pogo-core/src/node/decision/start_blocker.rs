@@ -65,7 +65,8 @@ impl PlanContext<'_> {
 
     /// Returns what keeps this member from taking any child.
     pub(in crate::node) fn member_blocker(&self) -> Option<StartBlocker> {
-        if !self.session.is_live() && !is_mutated("start needs no snapshot") {
+        let is_joining = !self.session.is_live() || self.config.awaits_checks;
+        if is_joining && !is_mutated("start needs no snapshot") {
             return Some(StartBlocker::Joining);
         }
 

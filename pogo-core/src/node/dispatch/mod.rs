@@ -29,6 +29,7 @@ macro_rules! member_facts {
             session: &$node.session,
             liveness: $node.takeover.liveness(),
             quorum_gains: $node.takeover.gains(),
+            takeover: &$node.takeover,
             leaving: $node.departure.leaving(),
             send_queue: &$node.send_queue,
             disruptions: &$node.disruptions,

@@ -73,6 +73,8 @@ pub struct Config {
     pub(crate) sharded_kinds: BTreeSet<Kind>,
     /// Whether `exclusivity` was `Singleton` until the first join resolved it.
     pub(crate) has_resolved_default: bool,
+    /// Whether this member remains `Joining` until [`Input::ChecksPassed`](crate::node::Input::ChecksPassed) (R13).
+    pub(crate) awaits_checks: bool,
     /// The version of Pogo that this member publishes. A simulated node has none, so a release changes no seed's run.
     pub(crate) pogo_version: Option<&'static str>,
 }
@@ -144,6 +146,7 @@ impl Default for Config {
             entities: BTreeMap::new(),
             sharded_kinds: BTreeSet::new(),
             has_resolved_default: false,
+            awaits_checks: false,
             pogo_version: None,
         }
     }

@@ -73,6 +73,10 @@ features! {
     ListAmendments => "list-amendments",
     /// An entity whose spec names no mode follows the mode of its kind, even if no call has created it.
     EntityModes => "entity-modes",
+    /// A change to only the grace period does not restart a quorum child.
+    GraceChanges => "grace-changes",
+    /// The poller of a set applies nothing while a member declares a fixed list for that set.
+    YieldingPollers => "yielding-pollers",
 }
 
 impl Feature {

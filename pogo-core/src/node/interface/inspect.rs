@@ -15,6 +15,7 @@ use crate::{
     membership::MemberStatus,
     node::{Feature, StopDelay},
     shard,
+    shell::retire_command,
     spec::{AppStatus, Labels},
 };
 
@@ -279,8 +280,8 @@ impl fmt::Display for PendingReason {
             Self::NoMemberOffersKind { kind } => {
                 write!(f, "no live member offers kind {kind:?}: register it, or if it was removed, ")?;
                 match shard::entity_kind(kind) {
-                    Some(entities) => write!(f, "delete its entities with `pogo retire {entities}`"),
-                    None => f.write_str("delete the child with `pogo stop` or declare its set with an empty list"),
+                    Some(entities) => write!(f, "delete its entities with `{}`", retire_command(entities, None)),
+                    None => write!(f, "delete its children with `{}`", retire_command(kind.as_str(), None)),
                 }
             }
             Self::NoMemberHasLabel { label, value } => {

@@ -150,6 +150,16 @@ pub enum Output {
         /// The due time.
         at: WallTime,
     },
+    /// Notify a run that it continues with another grace period.
+    #[doc(hidden)]
+    GraceChanged {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The new grace period.
+        shutdown: Shutdown,
+    },
 }
 
 /// The parameters of a new run.

@@ -241,20 +241,19 @@ impl Desired {
         (has_same_mode && new == SpecRecord { activation, failure: None, ..old }).then_some(state)
     }
 
-    /// Returns whether `next` changes only labels, so that a running instance can continue (R30).
-    pub(in crate::node) fn differs_only_in_labels(&self, next: &Self) -> bool {
+    /// Returns whether `next` changes only labels or the grace period, so that a running instance can continue (R30).
+    pub(in crate::node) fn differs_only_in_labels_or_grace(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
         // The feed may skip versions. The generation begins again after a stop, and a label may
         // have been changed and changed back.
         let is_same_child = new.generation > SpecRecord::FIRST && new.generation >= old.generation;
-        let is_relabelled =
-            new.spec.labels != old.spec.labels || new.generation > old.generation.next();
+        let is_minor_change = new.spec.differs_only_in_labels_or_grace(&old.spec)
+            || (new.spec == old.spec && new.generation > old.generation.next());
         is_same_child
             && next.previous_end() <= self.previous_end()
-            && is_relabelled
+            && is_minor_change
             && self.spec().is_some()
             && new.restarts_asked == old.restarts_asked
-            && new.spec.eq_ignoring_labels(&old.spec)
             && new.spec.resolved_exclusivity() == old.spec.resolved_exclusivity()
     }
 

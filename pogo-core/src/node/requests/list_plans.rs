@@ -43,6 +43,14 @@ impl Inspect<'_> {
         node.stored().agreement(node.boot, set, digest, ours).filter(|_| self.is_view_complete())
     }
 
+    /// Returns the live members that declare a fixed list for `set` (R36).
+    pub(crate) fn declarers(self, set: &SetName) -> BTreeSet<MemberName> {
+        let declaring = self.node().members.iter().filter(|member| {
+            member.record.as_ref().is_some_and(|record| record.lists.contains_key(set))
+        });
+        declaring.map(|member| member.info.id.name.clone()).collect()
+    }
+
     fn is_view_complete(self) -> bool {
         self.is_ready()
             && !self.node().is_leaving()

@@ -126,7 +126,9 @@ impl Node {
 
         self.session.state = SessionState::Live;
         self.session.is_displaced = false;
-        self.set_my_status(MemberStatus::Active);
+        let status =
+            if self.config.awaits_checks { MemberStatus::Joining } else { MemberStatus::Active };
+        self.set_my_status(status);
 
         let local = self.children.local_ids();
         self.publisher.republish(&local, self.moves.wanted());
@@ -153,6 +155,17 @@ impl Node {
             self.children.revisit(&id);
         }
         self.resume_changes();
+    }
+
+    /// Completes the join, unless the snapshot is still being read.
+    pub(in crate::node) fn on_checks_passed(&mut self) {
+        if !std::mem::take(&mut self.config.awaits_checks) || !self.session.is_live() {
+            return;
+        }
+
+        self.begin_settling(Role::Voter);
+        self.set_my_status(MemberStatus::Active);
+        self.children.unblock();
     }
 
     fn on_read_only(&mut self, is_read_only: bool) {

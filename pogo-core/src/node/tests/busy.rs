@@ -113,6 +113,28 @@ fn relabel(solo: &mut TestNode, mut spec: ChildSpec, mode: StartMode) {
 }
 
 #[test]
+fn change_of_only_the_grace_period_applies_to_the_next_stop_and_repeats_no_run() {
+    let grace = Shutdown::Grace(Duration::from_secs(60));
+    let replace = |solo: &mut TestNode, spec| {
+        let mode = StartMode::Replace;
+        solo.request(Request::Start { specs: vec![spec], mode, all_or_nothing: false });
+    };
+
+    for restart in [Restart::Permanent, Restart::Transient, Restart::Temporary] {
+        let mut solo = TestNode::new();
+        let job = spec("x").restart(restart);
+        solo.start(job.clone()).unwrap();
+        solo.ready("x");
+        replace(&mut solo, job.clone().shutdown(Shutdown::Immediate));
+        replace(&mut solo, job.clone().shutdown(grace));
+        assert_eq!((solo.started.len(), solo.stopped.len()), (1, 0), "{restart:?}");
+
+        replace(&mut solo, with_other_args(job));
+        assert_eq!(solo.shutdown, Some(grace), "{restart:?}");
+    }
+}
+
+#[test]
 fn label_change_neither_interrupts_nor_repeats_a_run() {
     for restart in [Restart::Transient, Restart::Temporary] {
         let mut solo = TestNode::new();

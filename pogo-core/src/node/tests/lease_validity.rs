@@ -649,6 +649,7 @@ impl TestNode {
     fn with_long_grace(child: &str) -> Self {
         let mut solo = Self::five(child);
         solo.start_or_replace(quorum(child, 3).shutdown(LONG_GRACE));
+        solo.hear_for(WINDOW * 2, &["b", "c", "d", "e"]);
         solo.report("e", child, ReportPhase::Running);
         solo
     }
@@ -713,6 +714,95 @@ fn longer_grace_period_starts_only_after_a_quorum_has_answered_again() {
         solo.hear_for(WINDOW / 2, reachable);
         assert_eq!(solo.started.len(), starts, "{reachable:?}");
     }
+}
+
+const PEERS: [&str; 4] = ["b", "c", "d", "e"];
+
+impl TestNode {
+    /// Returns a cluster of five upgraded members, in which this one runs the returned child with a short grace period.
+    fn holder() -> (Self, String) {
+        let child = Self::child_of_then_a("a");
+        let mut solo = Self::five(&child);
+        for name in PEERS {
+            solo.upgrade(name);
+        }
+        solo.hear_for(WINDOW * 12, &PEERS);
+        solo.ready(&child);
+        (solo, child)
+    }
+}
+
+#[test]
+fn strict_run_follows_a_changed_grace_period_and_its_stop_budget() {
+    let mut solo = solo(true);
+    solo.renew();
+    solo.start(strict("x")).unwrap();
+    solo.advance(Duration::ZERO);
+    solo.ready("x");
+    solo.start_or_replace(strict("x").shutdown(LONG_GRACE));
+
+    // The margin is 1 s, and the stop budget is now 2.1 s.
+    solo.advance(Duration::from_millis(6_899));
+    assert!(solo.stopped.is_empty());
+    solo.advance(Duration::from_millis(1));
+    assert_eq!(solo.shutdown, Some(Shutdown::Grace(TTL / 5)));
+    solo.exit("x", ExitReason::Normal);
+}
+
+#[test]
+fn quorum_run_gets_a_longer_grace_period_only_once_a_quorum_has_confirmed_it() {
+    for (reachable, expected) in [(&["b"][..], Shutdown::Grace(GRACE)), (&PEERS[..], LONG_GRACE)] {
+        let (mut solo, child) = TestNode::holder();
+        solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+        solo.hear_for(if reachable.len() > 1 { WINDOW * 6 } else { Duration::ZERO }, reachable);
+        assert!(solo.stopped.is_empty());
+
+        solo.request(Request::Restart(id(&child)));
+        assert_eq!(solo.shutdown, Some(expected), "{reachable:?}");
+    }
+}
+
+#[test]
+fn quorum_run_keeps_its_first_grace_period_for_a_loss_of_quorum() {
+    let (mut solo, child) = TestNode::holder();
+    solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+    solo.hear_for(WINDOW * 6, &PEERS);
+
+    solo.hear_for(WINDOW * 2, &["b"]);
+    assert_eq!(solo.stopped[0].2, StopReason::OwnershipLost);
+    assert_eq!(solo.shutdown, Some(Shutdown::Grace(GRACE)));
+}
+
+#[test]
+fn grace_period_that_was_adopted_on_a_minority_starts_no_further_run() {
+    let (mut solo, child) = TestNode::holder();
+    solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+
+    solo.exit(&child, ExitReason::Failed("no luck".to_owned()));
+    solo.hear_for(WINDOW * 2, &["b"]);
+    assert_eq!(solo.started.len(), 1);
+}
+
+#[test]
+fn quorum_run_restarts_only_for_a_grace_period_below_its_first() {
+    let (mut solo, child) = TestNode::holder();
+    solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+    solo.start_or_replace(quorum(&child, 3));
+    assert!(solo.stopped.is_empty());
+
+    solo.start_or_replace(quorum(&child, 3).shutdown(Shutdown::Immediate));
+    assert_eq!(solo.stopped[0].2, StopReason::Replaced);
+}
+
+#[test]
+fn quorum_run_restarts_for_a_changed_grace_period_beside_an_older_member() {
+    let (mut solo, child) = TestNode::holder();
+    let mut older = solo.node.own_metadata();
+    older.features.remove(crate::node::Feature::GraceChanges.name());
+    solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&older).unwrap()));
+
+    solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+    assert_eq!(solo.stopped[0].2, StopReason::Replaced);
 }
 
 /// The child moved from `b` to `c`, and the records of `c` are slow to reach its hash owner (R21).

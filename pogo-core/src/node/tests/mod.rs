@@ -320,6 +320,7 @@ impl TestNode {
                 Output::Rejoin
                 | Output::SignalsChanged
                 | Output::ProbeAll(_)
+                | Output::GraceChanged { .. }
                 | Output::ShardSuspected { .. } => {}
             }
         }

@@ -117,7 +117,7 @@ fn pending_reason_says_that_only_non_voters_have_the_kind() {
     solo.start(ChildSpec { kind: kind.clone(), ..spec("x") }.exclusivity(Singleton)).unwrap();
     let reason =
         |solo: &TestNode| solo.node.inspect().child(&id("x")).unwrap().wait_reason().unwrap();
-    assert!(reason(&solo).contains("declare its set with an empty list"));
+    assert!(reason(&solo).contains("`pogo retire other`"));
 
     let mut peer = info("b", MemberStatus::Active);
     let metadata = Arc::make_mut(&mut peer.metadata);

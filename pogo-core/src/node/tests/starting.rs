@@ -267,3 +267,17 @@ fn run_can_extend_its_start_timeout() {
     solo.advance(Duration::from_secs(2));
     assert_eq!(solo.published("x"), Some(ReportPhase::Stopping));
 }
+
+#[test]
+fn member_is_joining_and_takes_no_child_until_its_checks_have_passed() {
+    let mut solo = TestNode::with(&Config { awaits_checks: true, ..Config::default() });
+    solo.start(spec("x")).unwrap();
+    solo.advance(Duration::from_secs(60));
+    let status = |solo: &TestNode| solo.node.inspect().members()[0].status;
+    assert_eq!((status(&solo), solo.node.inspect().is_ready()), (MemberStatus::Joining, false));
+    assert!(solo.started.is_empty());
+
+    solo.input(Input::ChecksPassed);
+    assert_eq!((status(&solo), solo.node.inspect().is_ready()), (MemberStatus::Active, true));
+    assert_eq!(solo.started.len(), 1);
+}

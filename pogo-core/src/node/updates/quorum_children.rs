@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use crate::{
     id::{BootId, ChildId},
+    membership::Role,
     node::{
-        Node,
-        child::Child,
+        Feature, Node,
+        child::{Child, Local},
         features::entities,
         register::Desired,
         takeover::{Event, GraceChange, grace},
         wire::{SpecRecord, Suspension},
     },
+    shard,
     spec::{ChildSpec, Exclusivity},
 };
 
@@ -94,6 +96,25 @@ impl Node {
         self.notify_takeover(Event::SpecChanging(id, change));
     }
 
+    /// Returns whether the local instance, if there is one, can continue with the grace period of `next`.
+    pub(super) fn can_follow_grace(&self, local: Option<&Local>, next: &Desired) -> bool {
+        let Some((local, next)) = local.zip(next.spec()) else { return true };
+        if local.run().is_none() || local.spec().shutdown == next.shutdown {
+            return true;
+        }
+        // The host copies the grace period of a shard at its start.
+        if shard::is_shard(next) {
+            return false;
+        }
+        let Some(next_grace) = self.quorum_grace(next) else { return true };
+
+        // The run's fence keeps its first grace period, and a successor would no longer wait that long. An older member
+        // would take the report of a longer one as proof that a quorum knows it.
+        local.is_active()
+            && next_grace >= grace(local.first_shutdown())
+            && self.members.all_support(Feature::GraceChanges)
+    }
+
     /// Forgets the grace period once the current version has an instance: its member has waited for all earlier ones.
     pub(in crate::node) fn expire_prior_grace(&mut self, id: &ChildId) {
         if !self.takeover.prior_graces().contains(id) {
@@ -106,7 +127,15 @@ impl Node {
         let runs_elsewhere =
             child.reports().any(|seen| seen.report.version == version && seen.is_running());
         // A version without a quorum starts without waiting, so it proves nothing.
-        if (runs_here || runs_elsewhere) && self.quorum_grace(spec).is_some() {
+        if !(runs_here || runs_elsewhere) || self.quorum_grace(spec).is_none() {
+            return;
+        }
+
+        // The instance may have adopted a longer grace period on the isolated side of a partition.
+        let is_confirmed = self.member_facts().requirement_of(spec).is_none_or(|requirement| {
+            self.takeover.validity_obstacle(id, requirement, self.takeover_facts()).is_none()
+        });
+        if is_confirmed || self.members.own_role() != Role::Voter {
             self.notify_takeover(Event::EarlierVersionsEnded(id));
         }
     }

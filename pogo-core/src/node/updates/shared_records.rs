@@ -90,7 +90,8 @@ impl Node {
         let is_equivalent = |known: &&Desired| {
             is_announcement
                 || known.has_same_value(&desired)
-                || known.differs_only_in_labels(&desired)
+                || (known.differs_only_in_labels_or_grace(&desired)
+                    && self.can_follow_grace(child.and_then(Child::local), &desired))
         };
         let equivalent =
             known.filter(is_equivalent).map(|known| (known.stamp(), known.completion().cloned()));

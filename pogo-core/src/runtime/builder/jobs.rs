@@ -115,6 +115,7 @@ impl<B: Backends> Builder<B> {
     /// | Nothing changes | The backend gets no request |
     /// | `load` fails, or takes longer than both 30 s and `interval` | No child changes. The poller is unhealthy, and retries after 1 s, 2 s and so on, up to `interval` |
     /// | An element is invalid, or different elements have one key | That child stays as it is, and the others follow the list. The poller is unhealthy |
+    /// | A live member declares a fixed list for the set, as during a deploy | The fixed list applies, and the poller changes nothing |
     /// | An operator stops or replaces a child | The next poll undoes that. Pause the child or the poller instead |
     /// | A frozen or partitioned poller returns | Its outdated list can apply until the next poll |
     pub fn declare_from<T, E, Rows>(

@@ -39,6 +39,7 @@ use crate::{
         },
         error::StartError,
         handle::{declared::DeclaredSet, supervisor::Supervisor},
+        messages::command::Command,
         operations::{
             polled_list::{Configure, Poller},
             shards,
@@ -198,7 +199,7 @@ impl<B: Backends> Builder<B> {
     /// [`Supervisor::ready`] to wait until the member is active.
     ///
     /// # Errors
-    /// Returns [`StartError`] if a setting is invalid or the join fails. Nothing is left running.
+    /// Returns [`StartError`] if a setting is invalid or the join fails. The member has then taken no child, and nothing is left running.
     ///
     /// # Cancel safety
     /// Dropping the future stops everything that it started.
@@ -220,6 +221,9 @@ impl<B: Backends> Builder<B> {
             member.shutdown().await;
             return Err(error);
         }
+
+        // Sending fails only if the member has already stopped, which its handle then reports.
+        drop(member.inner.commands.send(Command::ChecksPassed));
         Ok(member)
     }
 }

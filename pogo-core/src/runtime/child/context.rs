@@ -22,7 +22,7 @@ use crate::{
         handle::supervisor::Supervisor,
         messages::{command::Command, stop_deadline::StopDeadline},
     },
-    spec::{AppStatus, AppStatusError, ChildSpec, limits},
+    spec::{AppStatus, AppStatusError, ChildSpec, Shutdown, limits},
 };
 
 /// The received state could not be deserialized as this kind's state type.
@@ -234,9 +234,15 @@ impl<S> ChildContext<S> {
         &self.run.start.child
     }
 
-    /// Returns the spec that this run was started with. Its labels may have changed since.
+    /// Returns the spec that this run was started with. Its labels and its [grace period](Self::grace_period) may have changed since.
     pub fn spec(&self) -> &ChildSpec {
         &self.run.start.spec
+    }
+
+    /// Returns the child's current grace period, which can change without a restart. A run that loses its lease or quorum
+    /// may get less time.
+    pub fn grace_period(&self) -> Shutdown {
+        self.run.shutdown()
     }
 
     /// Returns the id of this run. It is unique on this member and also appears in events.

@@ -51,7 +51,7 @@ use crate::{
             problem::{Problem, Topic},
         },
     },
-    spec::{AppStatus, Handover, limits},
+    spec::{AppStatus, Handover, Shutdown, limits},
 };
 
 /// State shared between the driver and one run.
@@ -121,6 +121,8 @@ pub(super) struct Rare {
     pub(super) closures: Closures,
     /// The runtime of an isolated run, until the child's future has ended.
     pub(super) own_runtime: Option<Handle>,
+    /// The grace period, if it has changed since the start.
+    shutdown: Option<Shutdown>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -242,6 +244,16 @@ impl Run {
     /// Returns whether the run has fully exited.
     pub(in crate::runtime) fn is_over(&self) -> bool {
         self.control().is_over
+    }
+
+    /// Returns the current grace period.
+    pub(super) fn shutdown(&self) -> Shutdown {
+        let changed = self.control().rare.as_ref().and_then(|rare| rare.shutdown);
+        changed.unwrap_or(self.start.spec.shutdown)
+    }
+
+    pub(in crate::runtime) fn set_shutdown(&self, shutdown: Shutdown) {
+        self.control().rare().shutdown = Some(shutdown);
     }
 
     /// Returns the fence of a strict run.

@@ -98,6 +98,7 @@ impl Dispatcher {
                 return Some(self.submit(activation(spec, entity, inspect), reply));
             }
             Command::AllowLists(lists, reply) => return check_allow_lists(lists, reply, node),
+            Command::ChecksPassed => return Some(Action::Input(Input::ChecksPassed)),
             Command::Shutdown => return Some(Action::Input(Input::Shutdown)),
             Command::Signal(signal, is_raised) => {
                 return Some(Action::Input(Input::Signal { signal, is_raised }));

@@ -6,7 +6,10 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future};
+use futures_util::{
+    FutureExt,
+    future::{self, BoxFuture},
+};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
@@ -71,6 +74,8 @@ pub(super) struct Driver {
     pub(super) watchdog: Watchdog,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
+    /// Submits the initial children. It is spawned once the checks of `Builder::start` have passed.
+    pub(super) initial_children: Option<BoxFuture<'static, ()>>,
 }
 
 enum Trigger {
@@ -263,6 +268,10 @@ impl Driver {
         );
         if is_for_call {
             self.warn_if_calls_fail();
+        }
+
+        if matches!(command, Command::ChecksPassed) {
+            drop(self.initial_children.take().map(tokio::spawn));
         }
 
         let now = self.clock.now().mono;

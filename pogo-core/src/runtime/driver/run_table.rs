@@ -283,6 +283,11 @@ impl RunTable {
             Output::AlarmStored { run, number, refusal, .. } => {
                 self.alarm_stored(run, number, refusal.as_deref());
             }
+            Output::GraceChanged { run, shutdown, .. } => {
+                if let Some(run) = self.run(run) {
+                    run.set_shutdown(shutdown);
+                }
+            }
             Output::CheckChild(spec) => self.check(spec),
             // Only a member with a host starts shards.
             Output::ShardSuspected { .. } => {}

@@ -29,7 +29,7 @@ use crate::{
     LOG,
     id::{BootId, MemberName},
     invisible::Escaped,
-    membership::{Backoff, Session},
+    membership::{Backoff, Role, Session},
     memory,
     node::{Config, Node, Reply, Request, StartChildError, StartMode},
     random::Rng,
@@ -152,9 +152,11 @@ fn assemble(
     let seed = plan.joiner.seed;
     let (command_sender, commands) = mpsc::unbounded_channel();
     let (notice_sender, notices) = mpsc::unbounded_channel();
-    if !plan.children.is_empty() {
-        tokio::spawn(put_initial(command_sender.downgrade(), plan.children, seed));
-    }
+    // A start in virtual time makes no checks.
+    plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan.config, &session);
+    let mut initial_children = (!plan.children.is_empty())
+        .then(|| put_initial(command_sender.downgrade(), plan.children, seed).boxed());
+    drop(initial_children.take_if(|_| !plan.config.awaits_checks).map(tokio::spawn));
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .simulated(virtual_clock.is_some())
         .abort_past_deadline(plan.abort_past_deadline);
@@ -205,9 +207,16 @@ fn assemble(
         waits: WaitLog::default(),
         watchdog: Watchdog::default(),
         lacks_listener: false,
+        initial_children,
         problems: ProblemLog::default(),
     };
     (driver, inner)
+}
+
+/// Returns whether `Builder::start` can still refuse a member that has joined. It checks non-voters, clients and the homes of entities.
+fn may_be_refused(config: &Config, session: &Session) -> bool {
+    config.metadata.role() != Role::Voter
+        || (session.records.rows().is_some() && !config.entities.is_empty())
 }
 
 /// Starts the operations that run for as long as the supervisor.

@@ -57,6 +57,8 @@ pub(in crate::runtime) enum Command {
     WatchSignals(oneshot::Sender<watch::Receiver<Vec<Signal>>>),
     /// Opens a stream to the named member, if it exists.
     Connect(MemberName, oneshot::Sender<Option<PendingStream>>),
+    /// Lets the member take children, because `Builder::start` will succeed.
+    ChecksPassed,
     /// Shuts the supervisor down.
     Shutdown,
 }

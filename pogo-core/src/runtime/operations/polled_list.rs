@@ -13,10 +13,13 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::apply::{self, ApplyError, ApplyOptions, Caller};
+use super::{
+    apply::{self, ApplyError, ApplyOptions, Caller},
+    list_sources::{Source, source},
+};
 use crate::{
     LOG,
-    id::{ChildId, Kind, SetName},
+    id::{ChildId, Kind, MemberName, SetName},
     invisible::Escaped,
     node::{
         Declaration, Inspect,
@@ -71,6 +74,9 @@ enum PollError {
     Query(String),
     #[error("the row {key:?} is ignored: {reason}")]
     Row { key: String, reason: String },
+    /// This is normal during a deploy, so it does not make the poller unhealthy.
+    #[error("the query does not apply while {0} declares a fixed list")]
+    FixedList(MemberName),
     #[error("cannot apply the list: {0}")]
     Apply(#[from] ApplyError),
     #[error(transparent)]
@@ -121,6 +127,7 @@ impl Poller {
         let mut caller = Caller::Declaration;
         let mut applied = None;
         let mut reported = None;
+        let mut is_yielding = false;
         let mut retry = FIRST_RETRY;
 
         loop {
@@ -129,7 +136,13 @@ impl Poller {
                 caller = Caller::Poller;
             }
 
-            let problem = outcome.err().map(|it| it.to_string());
+            let was_yielding = is_yielding;
+            is_yielding = matches!(outcome, Err(PollError::FixedList(_)));
+            let mut problem = outcome.err().map(|it| it.to_string());
+            if let Some(reason) = problem.take_if(|_| is_yielding).filter(|_| !was_yielding) {
+                tracing::info!(target: LOG, set = %Escaped(&set), "{}", Escaped(reason));
+            }
+
             if problem != reported {
                 report(&cx, &set, problem.as_deref());
                 reported = problem;
@@ -158,6 +171,13 @@ impl Poller {
         let stored = member.read(move |node| node.manifest(&name)).await?;
         let List { specs, keep, invalid } = self.list_of(self.load().await?, member);
         let specs = member.read(move |node| node.with_default_mode(specs)).await?;
+
+        // This check follows the query, which may take long. A canary also shows in this way whether its query works.
+        let name = set.clone();
+        if let Some(Source::Fixed(declarer)) = member.read(move |node| source(node, &name)).await? {
+            *applied = None;
+            return Err(PollError::FixedList(declarer));
+        }
 
         let mut ours = Manifest::new(stored.as_ref().map_or(0, |it| it.revision), &specs, &keep);
         if !stored.is_some_and(|it| it.is_same_list(&ours)) {

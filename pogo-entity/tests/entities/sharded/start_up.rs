@@ -2,9 +2,9 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use pogo_core::{
-    runtime::{ApplyOptions, Builder, MemoryOnly, Supervisor},
+    runtime::{ApplyOptions, Builder, ChildContext, Exit, MemoryOnly, Supervisor},
     shard,
     spec::{Args, ChildSpec, Exclusivity},
 };
@@ -94,6 +94,36 @@ async fn code_without_the_option_calls_the_rows_and_cannot_run_the_kind() {
     let caller = builder("rows", "b").start().await.unwrap();
     assert_eq!(PlainTimer::named(&caller, 1).unwrap().add().within(MINUTE).await, Ok(2));
     assert_refused(builder("rows", "c").kind(PlainTimer::kind()).start().await, "add `sharded`");
+}
+
+#[tokio::test]
+async fn refused_member_runs_no_job_and_creates_no_initial_child() {
+    async fn job((): (), cx: ChildContext) -> Exit {
+        cx.stopping().await;
+        Ok(())
+    }
+    let spec = |id: &str| {
+        ChildSpec::of_kind(id.parse().unwrap(), "job".parse().unwrap(), Args::new(&()).unwrap())
+    };
+    let healthy = sharded("slow", "a").kind_fn("job", job).start().await.unwrap();
+    add(&healthy, 1).await;
+
+    // The first poll launches the driver. The checks then take for as long as the test does not poll.
+    let refused = builder("slow", "b").kind(PlainTimer::kind()).kind_fn("job", job);
+    let mut start = Box::pin(refused.children([spec("initial")]).start());
+    let early = start.as_mut().now_or_never();
+
+    let witness = builder("slow", "c").start().await.unwrap();
+    witness.ready().await.unwrap();
+    for spec in (0..20).map(|index| spec(&format!("job/{index}"))) {
+        witness.start_child(spec.clone()).await.unwrap();
+        let running = witness.wait_running(&spec.id, MINUTE).await.unwrap();
+        assert_eq!(running.member.unwrap().as_str(), "a");
+    }
+
+    let result = if let Some(result) = early { result } else { start.await };
+    assert_refused(result, "add `sharded`");
+    assert_eq!(witness.lookup(&"initial".parse().unwrap()).await.unwrap(), None);
 }
 
 #[tokio::test]

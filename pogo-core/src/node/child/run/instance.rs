@@ -14,7 +14,7 @@ use crate::{
         wire::{More, Offer, Report, ReportPhase},
     },
     record::Version,
-    spec::{AppStatus, ChildSpec, Restart},
+    spec::{AppStatus, ChildSpec, Restart, Shutdown},
     time::Timestamp,
 };
 
@@ -44,7 +44,7 @@ pub(in crate::node) struct Local {
     pub(super) taken: Timestamp,
 }
 
-/// The optional fields of an instance's report.
+/// The optional fields of an instance, most of which are part of its report.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
@@ -58,6 +58,8 @@ pub(in crate::node) struct ReportExtras {
     pub(in crate::node) waits_for: Option<String>,
     /// The member to which a balanced child should move (R21).
     pub(in crate::node) offer: Option<Offer>,
+    /// The grace period with which the latest run started, if it has adopted another since.
+    pub(super) first_shutdown: Option<Shutdown>,
 }
 
 /// The failure history of a child that no longer has a local instance (R11).
@@ -150,6 +152,11 @@ impl Local {
         &self.spec
     }
 
+    /// Returns the grace period with which the latest run started. The fence of a quorum run keeps it (R17).
+    pub(in crate::node) fn first_shutdown(&self) -> Shutdown {
+        self.extras().first_shutdown.unwrap_or(self.spec.shutdown)
+    }
+
     pub(in crate::node) const fn phase(&self) -> &Phase {
         &self.phase
     }
@@ -221,6 +228,7 @@ impl Local {
             failure: None,
             waits_for: None,
             offer: None,
+            first_shutdown: None,
         };
         self.extras.as_deref().unwrap_or(&NONE)
     }
@@ -235,12 +243,13 @@ impl Local {
         }
     }
 
-    /// Clears the endpoint, status and health that the previous run published.
-    pub(super) fn clear_published_status(&mut self) {
+    /// Clears the endpoint, status and health that the previous run published, and its grace period.
+    pub(super) fn forget_previous_run(&mut self) {
         if let Some(extras) = &mut self.extras {
             extras.endpoint = None;
             extras.finding = None;
             extras.unhealthy = None;
+            extras.first_shutdown = None;
         }
     }
 

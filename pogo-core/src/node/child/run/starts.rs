@@ -20,6 +20,7 @@ use crate::{
         wire::{Offer, Report},
     },
     record::{Stage, Stamp, Version},
+    spec::ChildSpec,
 };
 
 /// Creates a local instance and requests the prerequisites of its run.
@@ -121,7 +122,7 @@ pub(super) fn await_needs(view: &mut ChildView<'_>, needs: Needs, note: &'static
 }
 
 /// Adopts a new version without running the child again. Either two members concurrently wrote
-/// the same spec (R3), or only labels changed (R30).
+/// the same spec (R3), or only the labels or the grace period changed (R30).
 pub(in crate::node) fn adopt_desired_version(
     view: &mut ChildView<'_>,
     former: Stamp,
@@ -141,9 +142,32 @@ pub(in crate::node) fn adopt_desired_version(
     let is_former_version = local.version == former.version || has_ended;
     if is_former_version && (has_marker || !local.is_reserving_start()) {
         local.version = version;
-        local.spec = spec;
+        let former_spec = std::mem::replace(&mut local.spec, spec);
+        follow_grace(view, &former_spec);
         view.push(Effect::ReportChanged);
         state::copy_mark(view, former.stage, completion);
+    }
+}
+
+/// Applies the grace period of an adopted spec to the run, if it differs from that of `former`.
+fn follow_grace(view: &mut ChildView<'_>, former: &ChildSpec) {
+    let Some(local) = view.child.local_mut() else { return };
+    let shutdown = local.spec.shutdown;
+    let Some(run) = local.run().filter(|_| shutdown != former.shutdown) else { return };
+    local.extras_mut().first_shutdown.get_or_insert(former.shutdown);
+    let is_active = local.is_active();
+
+    // The time at which a strict run must begin to stop depends on its grace period.
+    let requirements =
+        view.member.requirement_of(former).zip(view.member.requirement_of(&local.spec));
+    if let Some((before, after)) = requirements.filter(|(before, after)| before != after) {
+        view.push(Effect::WatchValidity(after));
+        view.push(Effect::UnwatchValidity(before));
+    }
+
+    // A stop that has begun keeps its deadline.
+    if is_active {
+        view.emit(Output::GraceChanged { child: view.id.clone(), run, shutdown });
     }
 }
 
@@ -201,7 +225,7 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     let Some(local) = view.child.local_mut() else { return };
     let run = view.generators.next_run();
     local.attempt = local.attempt.saturating_add(1);
-    local.clear_published_status();
+    local.forget_previous_run();
     local.phase = Phase::Starting { run, since: view.member.now.mono };
     let attempt = local.attempt;
     let spec = Arc::clone(&local.spec);

@@ -25,9 +25,9 @@ pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) 
     let shutdown = if cause == StopCause::StartTimeout {
         Shutdown::Immediate
     } else if cause == StopCause::OwnershipLost {
-        member.last_grace(&local.spec)
+        member.last_grace(local)
     } else {
-        local.spec.shutdown
+        member.confirmed_shutdown(local)
     };
     state::limit_checkpoints(member, local);
     let is_in_use =
@@ -56,7 +56,7 @@ pub(in crate::node) fn shorten_stop(view: &mut ChildView<'_>) {
     let Some(local) = view.child.local() else { return };
     let Phase::Stopping { run, cause } = local.phase else { return };
 
-    let shutdown = view.member.last_grace(&local.spec);
+    let shutdown = view.member.last_grace(local);
     if cause != StopCause::OwnershipLost && shutdown != local.spec.shutdown {
         let reason = StopReason::OwnershipLost;
         view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });

@@ -93,7 +93,7 @@ pub(super) fn precedes_successor(
         return !has_lost_ownership(member, local);
     }
 
-    let current = member.takeover_time(local.spec());
+    let current = member.takeover_time(local);
     let deadline = match local.state.writing().quorum_deadline() {
         None => current,
         Some(known) if known.gains == member.quorum_gains => known.at.max(current),
@@ -107,7 +107,7 @@ pub(super) fn precedes_successor(
 /// quorum breaks.
 pub(in crate::node::child) fn limit_checkpoints(member: &MemberFacts<'_>, local: &mut Local) {
     if member.state_quorum(local.spec()).is_some() {
-        let at = member.takeover_time(local.spec());
+        let at = member.takeover_time(local);
         let deadline = QuorumDeadline { at, gains: member.quorum_gains };
         local.state.machines_mut().writing.set_quorum_deadline(deadline);
     }

@@ -102,9 +102,7 @@ impl<'a> Stored<'a> {
             return Err(StartChildError::InOtherSet { id: spec.id.clone(), set: set.clone() });
         }
         if !self.members.is_same_spec(stored, spec) {
-            return Ok(self
-                .relabelled_finished_job(spec)
-                .map_or(Action::Replace, |_| Action::Keep));
+            return Ok(self.spec_of_finished_job(spec).map_or(Action::Replace, |_| Action::Keep));
         }
         let is_finished = child.is_none_or(|child| self.is_finished(child));
         let needs_declaration = if list.set.is_some() {
@@ -119,12 +117,12 @@ impl<'a> Stored<'a> {
         Ok(if needs_declaration { Action::Adopt } else { Action::Keep })
     }
 
-    /// Returns the stored spec of a finished job, if `spec` changes only its labels. The job keeps
-    /// that spec, because writing a different one would run it again.
-    fn relabelled_finished_job(self, spec: &ChildSpec) -> Option<&'a ChildSpec> {
+    /// Returns the stored spec of a finished job, if `spec` changes only its labels or grace period.
+    /// The job keeps that spec, because writing a different one would run it again.
+    fn spec_of_finished_job(self, spec: &ChildSpec) -> Option<&'a ChildSpec> {
         let child = self.children.get(&spec.id).filter(|child| self.is_finished(child))?;
         let stored: &ChildSpec = child.desired()?.written_spec()?;
-        (stored.labels != spec.labels && stored.eq_ignoring_labels(spec)).then_some(stored)
+        stored.differs_only_in_labels_or_grace(spec).then_some(stored)
     }
 
     /// Returns whether `list` removes the child if it does not name it. A list without a set spares

@@ -91,7 +91,7 @@ impl Stored<'_> {
         let mut seen = BTreeSet::new();
         let plan = |spec: ChildSpec| {
             // With its stored spec, the job can still join the set.
-            let spec = self.relabelled_finished_job(&spec).cloned().unwrap_or(spec);
+            let spec = self.spec_of_finished_job(&spec).cloned().unwrap_or(spec);
             let is_first = seen.insert(spec.id.clone());
             let mut action = self.action_for(&spec, list);
             if !is_first || matches!(action, Ok(Action::Create | Action::Replace)) {
