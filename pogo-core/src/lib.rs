@@ -10,6 +10,8 @@ pub mod codec;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod fuzz;
+#[doc(hidden)]
+pub mod guardian;
 mod history;
 #[cfg(feature = "runtime")]
 mod host;
@@ -31,6 +33,8 @@ pub mod record;
 pub mod runtime;
 #[doc(hidden)]
 pub mod shard;
+#[doc(hidden)]
+pub mod shell;
 pub mod spec;
 pub mod store;
 pub mod time;

@@ -6,7 +6,10 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future};
+use futures_util::{
+    FutureExt,
+    future::{self, BoxFuture},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -16,7 +19,9 @@ use tokio::{
 use super::{
     dispatcher::{Action, Dispatcher, reply_after},
     dropped_runs::DroppedRuns,
-    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    monitoring::{
+        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+    },
     quorum_fences::QuorumFences,
     run_table::RunTable,
     session::{SessionInput, SessionManager},
@@ -70,9 +75,12 @@ pub(super) struct Driver {
     pub(super) problems: ProblemLog,
     pub(super) waits: WaitLog,
     pub(super) watchdog: Watchdog,
+    pub(super) slow_failover: SlowFailover,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
     pub(super) call_port: watch::Sender<CallPort>,
+    /// Submits the initial children. It is spawned once the checks of `Builder::start` have passed.
+    pub(super) initial_children: Option<BoxFuture<'static, ()>>,
 }
 
 enum Trigger {
@@ -133,6 +141,7 @@ impl Driver {
             self.problems.next_flush(),
             self.waits.next_sample(),
             self.watchdog.next_check(&self.runs),
+            self.slow_failover.next_check(),
         ];
         let due = timers.into_iter().flatten().min();
         let timer = async {
@@ -162,6 +171,10 @@ impl Driver {
             stopped |= self.handle(input);
         }
         if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
+            stopped |= self.handle(input);
+        }
+        let obstacle = || self.sessions.presence()?.holds()?.status()?.obstacle;
+        for input in self.slow_failover.check(now, &self.me.name, obstacle) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
@@ -271,6 +284,10 @@ impl Driver {
             self.warn_if_calls_fail();
         }
 
+        if matches!(command, Command::ChecksPassed) {
+            drop(self.initial_children.take().map(tokio::spawn));
+        }
+
         let now = self.clock.now().mono;
         if matches!(command, Command::Shutdown) {
             self.dropped_runs.on_shutdown(now);
@@ -294,6 +311,8 @@ impl Driver {
             Some(Action::Metrics(mut metrics, reply)) => {
                 metrics.backend_requests = self.sessions.times().clone();
                 metrics.storage = self.sessions.presence().and_then(|presence| presence.storage());
+                let hold = self.sessions.presence().and_then(|presence| presence.holds()?.status());
+                metrics.hold_ages = hold.map(|status| status.ages);
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);

@@ -19,7 +19,9 @@ use super::{
     dispatcher::Dispatcher,
     dropped_runs::DroppedRuns,
     event_loop::Driver,
-    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    monitoring::{
+        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+    },
     quorum_fences::QuorumFences,
     requirements::Requirements,
     run_table::RunTable,
@@ -29,7 +31,7 @@ use crate::{
     LOG,
     id::{BootId, MemberName},
     invisible::Escaped,
-    membership::{Backoff, Session},
+    membership::{Backoff, Role, Session},
     memory,
     node::{Config, Node, Reply, Request, StartChildError, StartMode},
     random::Rng,
@@ -156,9 +158,11 @@ fn assemble(
     let seed = plan.joiner.seed;
     let (command_sender, commands) = mpsc::unbounded_channel();
     let (notice_sender, notices) = mpsc::unbounded_channel();
-    if !plan.children.is_empty() {
-        tokio::spawn(put_initial(command_sender.downgrade(), plan.children, seed));
-    }
+    // A start in virtual time makes no checks.
+    plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan.config, &session);
+    let mut initial_children = (!plan.children.is_empty())
+        .then(|| put_initial(command_sender.downgrade(), plan.children, seed).boxed());
+    drop(initial_children.take_if(|_| !plan.config.awaits_checks).map(tokio::spawn));
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .simulated(virtual_clock.is_some())
         .abort_past_deadline(plan.abort_past_deadline);
@@ -167,6 +171,7 @@ fn assemble(
         virtual_clock.as_ref().map(|_| CallTimer::by(plan.runtime.clone())).unwrap_or_default();
     let router = Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime));
     let capabilities = plan.joiner.membership.capabilities();
+    let slow_failover = SlowFailover::new(&capabilities);
     let dispatcher = Dispatcher::new(Arc::clone(&router));
     let mut inner = Inner {
         commands: command_sender,
@@ -209,11 +214,19 @@ fn assemble(
         dispatcher,
         waits: WaitLog::default(),
         watchdog: Watchdog::default(),
+        slow_failover,
         lacks_listener: false,
         call_port,
+        initial_children,
         problems: ProblemLog::default(),
     };
     (driver, inner)
+}
+
+/// Returns whether `Builder::start` can still refuse a member that has joined. It checks non-voters, clients and the homes of entities.
+fn may_be_refused(config: &Config, session: &Session) -> bool {
+    config.metadata.role() != Role::Voter
+        || (session.records.rows().is_some() && !config.entities.is_empty())
 }
 
 /// Starts the operations that run for as long as the supervisor.
