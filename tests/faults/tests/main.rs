@@ -16,6 +16,8 @@ mod expulsion;
 #[cfg(test)]
 mod fault;
 #[cfg(test)]
+mod guardians;
+#[cfg(test)]
 mod linearizability;
 #[cfg(test)]
 mod roles;

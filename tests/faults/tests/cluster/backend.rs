@@ -32,7 +32,7 @@ impl Backend {
             Self::Redis => format!("redis://{server}/shop?{calls}&accept_best_effort_claims=yes"),
             Self::Postgres => {
                 // Most faults last for one lease, so the default tier uses that of the other stores.
-                let ttl = by_tier("&ttl=5s", "");
+                let ttl = if calls.contains("ttl=") { "" } else { by_tier("&ttl=5s", "") };
                 format!(
                     "postgres://postgres@{server},{server}:5433/postgres?{calls}&lossless=yes{ttl}"
                 )

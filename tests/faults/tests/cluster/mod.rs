@@ -18,6 +18,7 @@ use std::{
 };
 
 use pogo_test_support::{lan::Lan, namespace::kill_with_parent, wait::blocking::eventually};
+use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -210,6 +211,23 @@ impl Cluster {
         eventually("the store listens", WITHIN, || {
             self.lan.machine(0).inside(move || TcpStream::connect((address, port)).map(drop))
         });
+    }
+
+    /// Makes the store answer no request for `duration`, without closing a connection. This call blocks meanwhile.
+    pub(crate) fn stall_store(&mut self, duration: Duration) {
+        self.record(format!("the store stalls for {duration:?}"));
+
+        let Some(server) = &self.server else {
+            // PostgreSQL has many processes, but each request ends with a read of this table.
+            let seconds = duration.as_secs_f64();
+            self.sql(&format!("LOCK pogo.anchors; SELECT pg_sleep({seconds})")).unwrap();
+            return;
+        };
+
+        let end = now() + duration;
+        kill_process(Pid::from_child(server), Signal::STOP).unwrap();
+        eventually("the stall ends", WITHIN, || (now() >= end).then_some(()).ok_or(()));
+        kill_process(Pid::from_child(server), Signal::CONT).unwrap();
     }
 
     /// Deletes the data directory of a voter that has exited.
