@@ -16,7 +16,9 @@ use tokio::{
 use super::{
     dispatcher::{Action, Dispatcher, reply_after},
     dropped_runs::DroppedRuns,
-    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    monitoring::{
+        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+    },
     quorum_fences::QuorumFences,
     run_table::RunTable,
     session::{SessionInput, SessionManager},
@@ -26,11 +28,11 @@ use crate::{
     id::{MemberId, RequestId},
     invisible::Escaped,
     membership::{Capabilities, Event, Presence},
-    node::{Input, MemberView, MembershipRequest, Node, Output, Request, StartChild},
+    node::{Input, MemberView, MembershipRequest, Node, Output, Reading, Request, StartChild},
     random::Rng,
     runtime::{
         calls::listener::Listener,
-        child::fence::Fence,
+        child::fence::{Fence, Hold},
         error::StartError,
         messages::{command::Command, notice::Notice, problem::Topic},
         primitives::{
@@ -69,6 +71,7 @@ pub(super) struct Driver {
     pub(super) problems: ProblemLog,
     pub(super) waits: WaitLog,
     pub(super) watchdog: Watchdog,
+    pub(super) slow_failover: SlowFailover,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
 }
@@ -131,6 +134,7 @@ impl Driver {
             self.problems.next_flush(),
             self.waits.next_sample(),
             self.watchdog.next_check(&self.runs),
+            self.slow_failover.next_check(),
         ];
         let due = timers.into_iter().flatten().min();
         let timer = async {
@@ -160,6 +164,10 @@ impl Driver {
             stopped |= self.handle(input);
         }
         if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
+            stopped |= self.handle(input);
+        }
+        let obstacle = || self.sessions.presence()?.holds()?.status()?.obstacle;
+        for input in self.slow_failover.check(now, &self.me.name, obstacle) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
@@ -270,7 +278,10 @@ impl Driver {
             self.dropped_runs.on_shutdown(now);
         }
 
-        match self.dispatcher.dispatch(command, now, &self.node, || self.sessions.contact()) {
+        match self
+            .dispatcher
+            .dispatch(command, now, &self.node, || self.sessions.reading(&self.capabilities))
+        {
             Some(Action::Input(input)) => return self.handle(input),
             Some(Action::Backend(id, request)) => self.sessions.request(id, request),
             Some(Action::Sleep(after, reply)) => drop(tokio::spawn(reply_after(after, reply))),
@@ -285,6 +296,8 @@ impl Driver {
             Some(Action::Metrics(mut metrics, reply)) => {
                 metrics.backend_requests = self.sessions.times().clone();
                 metrics.storage = self.sessions.presence().and_then(|presence| presence.storage());
+                let hold = self.sessions.presence().and_then(|presence| presence.holds()?.status());
+                metrics.hold_ages = hold.map(|status| status.ages);
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
@@ -310,7 +323,9 @@ impl Driver {
     fn start_child(&mut self, start: StartChild) {
         let fence = match self.capabilities.lease_ttl {
             Some(ttl) if start.token.is_some() => {
-                Some(Fence::new(self.sessions.presence(), Arc::clone(&self.clock), ttl))
+                let presence = self.sessions.presence();
+                let hold = presence.as_deref().and_then(|it| Hold::of(it, &self.capabilities));
+                Some(Fence::new(presence, hold, Arc::clone(&self.clock), ttl))
             }
             _ => self.quorums.fence(&start.spec),
         };
@@ -384,7 +399,13 @@ impl Driver {
             Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
             Output::Membership(id, request) => self.sessions.request(id, request),
             Output::ReadContact => {
-                let Some(contact) = self.sessions.contact() else { return false };
+                let Some(Reading { contact, hold }) = self.sessions.reading(&self.capabilities)
+                else {
+                    return false;
+                };
+                if let Some(deadline) = hold {
+                    self.node.handle(now, Input::Hold(deadline));
+                }
                 return self.handle(Input::Contact(contact));
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
