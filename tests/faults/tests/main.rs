@@ -18,8 +18,6 @@ mod failover;
 #[cfg(test)]
 mod fault;
 #[cfg(test)]
-mod guardians;
-#[cfg(test)]
 mod linearizability;
 #[cfg(test)]
 mod roles;

@@ -49,6 +49,12 @@ impl Service<'_> {
         self.clients.run_for(self.cluster, duration);
     }
 
+    fn freeze(&mut self, member: usize, duration: Duration) {
+        self.cluster.members[member].signal(Signal::STOP);
+        self.run_for(duration);
+        self.cluster.members[member].signal(Signal::CONT);
+    }
+
     fn await_jobs_on(&mut self, members: &[usize]) {
         let mut next_check = now();
         self.clients.run_until(self.cluster, "all jobs work", |cluster| {
@@ -228,6 +234,12 @@ mod soak {
         [gossip: Gossip, etcd: Etcd, redis: Redis, postgres: Postgres]
     );
 
+    on_backends!(
+        failing_guardian_restarts_nothing_on,
+        failing_guardian_restarts_nothing,
+        [etcd: Etcd, redis: Redis, postgres: Postgres]
+    );
+
     /// Each member is the holder once, and each other setting is that of a possible successor.
     fn mixed_settings_overlap_nothing(backend: Backend) {
         let slow = if backend.is_store() { "ttl=8s" } else { "preset=wan" };
@@ -250,26 +262,48 @@ mod soak {
         }
     }
 
+    /// One of the two other members is the holder's guardian.
+    fn failing_guardian_restarts_nothing(backend: Backend) {
+        for seed in seeds() {
+            run(backend, [shortest(backend); 3], 12, seed, |service| {
+                let holder = service.settle();
+                let since = now();
+
+                for other in service.cluster.all_except(holder) {
+                    service.freeze(other, Duration::from_secs(4));
+                    service.settle();
+                    fault::restart(service.cluster, service.clients, &[other], Signal::KILL);
+                    service.settle();
+                }
+
+                let jobs = service.jobs();
+                assert!(jobs.started_since(since).iter().all(|(job, _)| *job != "relay"));
+            });
+        }
+    }
+
     fn brief_faults_restart_nothing(backend: Backend) {
         let stall = Duration::from_millis(if backend.is_store() { 600 } else { 300 });
+        let store_stall =
+            Duration::from_millis(if backend == Backend::Postgres { 6_000 } else { 1_500 });
 
         run(backend, [shortest(backend); 3], 12, 0, |service| {
             let holder = service.settle();
             let since = now();
 
             for _ in seeds() {
-                service.cluster.members[holder].signal(Signal::STOP);
-                std::thread::sleep(stall);
-                service.cluster.members[holder].signal(Signal::CONT);
+                service.freeze(holder, stall);
                 service.run_for(SETTLING);
 
                 service.cluster.isolate(holder);
-                std::thread::sleep(stall);
+                service.run_for(stall);
                 service.cluster.lan.heal();
                 service.run_for(SETTLING);
 
-                service.cluster.stall_store();
-                service.run_for(SETTLING);
+                if backend.is_store() {
+                    service.cluster.stall_store(store_stall);
+                    service.run_for(SETTLING);
+                }
             }
 
             let jobs = service.jobs();
