@@ -5,6 +5,8 @@
 //!
 //! These requests do not wait for admission, so they use the connection that is current when they are made.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, TxnOpResponse};
 use pogo_core::{
@@ -26,6 +28,10 @@ use crate::{
 impl Holds for Shared {
     fn deadline(&self) -> &HoldDeadline {
         &self.hold_deadline
+    }
+
+    fn since_reconnect(&self) -> Option<Duration> {
+        self.link.since_reconnect()
     }
 
     async fn raise(&self, counter: u64) -> Result<(), MembershipError> {

@@ -8,6 +8,7 @@
 use std::{
     fmt::Debug,
     sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -44,6 +45,13 @@ pub trait Holds: Debug + Send + Sync + 'static {
     /// If the future is dropped, the session may still be ended.
     async fn expel(&self, member: &MemberId, counter: u64)
     -> Result<ExpelOutcome, MembershipError>;
+
+    /// Returns the time since this session last replaced its connection, which may have led it to another server.
+    ///
+    /// [`expel`](Self::expel) must use the connection that is current when it is first polled.
+    fn since_reconnect(&self) -> Option<Duration> {
+        None
+    }
 
     /// Returns the status of this member's hold, if it has `failover`. A store keeps the default.
     #[cfg(feature = "runtime")]

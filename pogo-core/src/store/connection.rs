@@ -25,6 +25,7 @@ pub struct Link<C> {
     state: Mutex<State<C>>,
     /// Notified when a request finds that the connection is broken or the session has ended.
     failed: Notify,
+    reconnected_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -49,7 +50,8 @@ pub enum Disconnect {
 impl<C> Link<C> {
     /// Creates the state for an established connection.
     pub fn new(backend: &'static str, connection: Arc<C>, mark: ConnectionId) -> Self {
-        Self { backend, state: Mutex::new(State::Up(connection, mark)), failed: Notify::new() }
+        let state = Mutex::new(State::Up(connection, mark));
+        Self { backend, state, failed: Notify::new(), reconnected_at: Mutex::new(None) }
     }
 
     fn unavailable(&self, reason: &str) -> MembershipError {
@@ -72,8 +74,14 @@ impl<C> Link<C> {
     pub fn set_up(&self, connection: Arc<C>, mark: ConnectionId) {
         let mut state = lock(&self.state);
         if !matches!(*state, State::Ended) {
+            *lock(&self.reconnected_at) = Some(Instant::now());
             *state = State::Up(connection, mark);
         }
+    }
+
+    /// Returns the age of the latest connection, unless it is the session's first.
+    pub fn since_reconnect(&self) -> Option<Duration> {
+        lock(&self.reconnected_at).map(|at| at.elapsed())
     }
 
     /// Marks the connection as down. Requests fail until a new one is set.

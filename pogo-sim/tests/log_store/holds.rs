@@ -60,10 +60,12 @@ async fn session_continues_on_a_server_that_has_its_counter() {
     fixture.holds.raise(2).await.unwrap();
     fixture.holds.deadline().set(fixture.server.now() + TTL * 3);
     fixture.server.state().back_up();
+    assert_eq!(fixture.holds.since_reconnect(), None);
 
     fixture.server.roll_back();
 
     assert!(!fixture.is_evicted().await);
+    assert!(fixture.holds.since_reconnect().is_some_and(|elapsed| elapsed < TTL * 2));
     fixture.holds.raise(3).await.unwrap();
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The counter has no log entry, so the usual check for data loss does not cover it.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use async_trait::async_trait;
 
@@ -20,6 +20,10 @@ use crate::{
 impl<S: SessionRequests> Holds for Shared<S> {
     fn deadline(&self) -> &HoldDeadline {
         &self.hold_deadline
+    }
+
+    fn since_reconnect(&self) -> Option<Duration> {
+        self.link.since_reconnect()
     }
 
     async fn raise(&self, counter: u64) -> Result<(), MembershipError> {

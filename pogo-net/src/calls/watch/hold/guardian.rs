@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
-    guardian::Guardian,
+    guardian::{Guardian, trusts_counters},
     id::MemberId,
     membership::{ExpelOutcome, Incoming, MembershipError, Stream},
     mutant::is_mutated,
@@ -61,7 +61,7 @@ async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<Mem
         return Ok(None);
     }
 
-    let mut obstacle = context.view.borrow().guardian_obstacle(&hello.member);
+    let mut obstacle = find_obstacle(context, &hello.member);
     if obstacle.is_none() {
         // This changes nothing, but shows whether this session's connection has the counters.
         obstacle = match context.store.raise(0).await {
@@ -89,7 +89,7 @@ async fn answer_pings(
     while let Ok(Ok(ping)) = timeout(time_left(guardian), wire::read_ping(&mut stream)).await
         && guardian.on_ping(context.now(), ping)
     {
-        let obstacle = context.view.borrow().guardian_obstacle(member);
+        let obstacle = find_obstacle(context, member);
 
         // After a failed answer, unread pings may still have a higher counter.
         if timeout(time_left(guardian), wire::send_answer(&mut stream, obstacle)).await.is_err() {
@@ -98,13 +98,23 @@ async fn answer_pings(
     }
 }
 
+/// Returns the reason why this session must not expel `member` now.
+fn find_obstacle(context: &Context, member: &MemberId) -> Option<Obstacle> {
+    let view = context.view.borrow();
+
+    // The view learns of a reconnection only after the events that precede it.
+    if !trusts_counters(context.store.since_reconnect(), view.ttl) {
+        return Some(Obstacle::StoreError);
+    }
+    view.guardian_obstacle(member)
+}
+
 async fn expel(context: &Context, member: &MemberId, counter: u64) {
     if !context.view.borrow().lists(member) {
         return;
     }
 
-    let obstacle = context.view.borrow().guardian_obstacle(member);
-    if let Some(obstacle) = obstacle {
+    if let Some(obstacle) = find_obstacle(context, member) {
         let reason = obstacle.describe();
         return tracing::info!(target: LOG, %member, reason, "a member's pings have ended, but it keeps its lease");
     }

@@ -167,6 +167,10 @@ impl Holds for Context {
         self.store.deadline()
     }
 
+    fn since_reconnect(&self) -> Option<Duration> {
+        self.store.since_reconnect()
+    }
+
     async fn raise(&self, counter: u64) -> Result<(), MembershipError> {
         self.store.raise(counter).await
     }

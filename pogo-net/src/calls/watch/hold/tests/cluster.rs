@@ -65,6 +65,8 @@ pub(super) struct Faults {
     pub(super) outdated: BTreeSet<usize>,
     /// The members whose connection to the store has no counters.
     pub(super) without_counters: BTreeSet<usize>,
+    /// When members have reconnected to the store. Their feeds do not show it yet.
+    pub(super) reconnected: BTreeMap<usize, Instant>,
     pub(super) is_store_stalled: bool,
     pub(super) latency: Duration,
 }
@@ -218,6 +220,10 @@ impl Client {
 impl Holds for Client {
     fn deadline(&self) -> &HoldDeadline {
         &self.deadline
+    }
+
+    fn since_reconnect(&self) -> Option<Duration> {
+        self.network.faults.borrow().reconnected.get(&self.at).map(Instant::elapsed)
     }
 
     async fn raise(&self, counter: u64) -> Result<(), MembershipError> {

@@ -101,6 +101,16 @@ async fn guardian_expels_nobody_after_a_store_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn guardian_expels_nobody_after_a_reconnection_that_its_feed_has_not_shown() {
+    let mut cluster = cluster(&[2, 0]).await;
+    cluster.kill(0);
+    cluster.inject(|faults| _ = faults.reconnected.insert(1, Instant::now()));
+
+    cluster.run_for(TTL * 2).await;
+    assert_eq!(cluster.expulsions(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn guardian_with_a_store_error_answers_until_it_is_replaced() {
     let mut cluster = cluster(&[2, 0, 0]).await;
     cluster.inject(|faults| faults.is_store_stalled = true);
