@@ -4,6 +4,7 @@
 //! *launched* only when that state is stored, so a successor never starts it again by mistake.
 
 mod attempts;
+mod changes;
 mod queue;
 mod status;
 #[cfg(test)]
@@ -17,7 +18,6 @@ pub(crate) use self::status::Status;
 use crate::{
     Outcome, RunRecord, Schedule, ScheduleState,
     record::{from_millis, shorten, to_millis},
-    started::Started,
     state::{LastRun, Origin, Pending, Progress},
 };
 
@@ -98,15 +98,10 @@ impl<'a> Machine<'a> {
         state: ScheduleState,
         now: Now,
     ) -> Self {
-        let is_changed = state.schedule != schedule.identity;
-        let grace = match shutdown {
-            Shutdown::Grace(grace) => grace,
-            Shutdown::Immediate => Duration::ZERO,
-            Shutdown::Unbounded | _ => Duration::MAX,
-        };
+        let former = (state.schedule != schedule.identity).then(|| state.schedule.clone());
         let mut machine = Self {
             schedule,
-            grace,
+            grace: grace_of(shutdown),
             now,
             last: state.last.clone(),
             progress: state.into_progress(),
@@ -122,15 +117,17 @@ impl<'a> Machine<'a> {
         };
         machine.finish(End::Interrupted(NO_RESULT.to_owned()), Vec::new());
         machine.progress.repeats.retain(|it| it.pending.failures < schedule.attempts);
-        if is_changed {
-            // A new or changed schedule starts now and does not catch up on earlier due times.
-            machine.skip_pending(|it| it.run.trigger.is_none(), "the schedule was changed");
-            machine.progress.started = Started::default();
-            machine.progress.cursor = to_millis(now.wall);
+        if let Some(identity) = former {
+            machine.take_over_from(&identity);
         }
         machine.set_cursor(from_millis(machine.progress.cursor));
         machine.advance(now);
         machine
+    }
+
+    /// Follows the child's grace period, which can change without a restart.
+    pub(crate) const fn set_shutdown(&mut self, shutdown: Shutdown) {
+        self.grace = grace_of(shutdown);
     }
 
     /// Sets the time, and handles the due times and deadlines that have passed.
@@ -329,5 +326,13 @@ impl<'a> Machine<'a> {
         self.progress.record(&run, output);
         self.events.push(run);
         self.is_dirty = true;
+    }
+}
+
+const fn grace_of(shutdown: Shutdown) -> Duration {
+    match shutdown {
+        Shutdown::Grace(grace) => grace,
+        Shutdown::Immediate => Duration::ZERO,
+        Shutdown::Unbounded | _ => Duration::MAX,
     }
 }

@@ -18,6 +18,8 @@ mod failover;
 #[cfg(test)]
 mod fault;
 #[cfg(test)]
+mod guardians;
+#[cfg(test)]
 mod linearizability;
 #[cfg(test)]
 mod roles;

@@ -15,6 +15,7 @@ use crate::{
     membership::MemberStatus,
     node::{Feature, StopDelay},
     shard,
+    shell::retire_command,
     spec::{AppStatus, Labels},
 };
 
@@ -279,8 +280,8 @@ impl fmt::Display for PendingReason {
             Self::NoMemberOffersKind { kind } => {
                 write!(f, "no live member offers kind {kind:?}: register it, or if it was removed, ")?;
                 match shard::entity_kind(kind) {
-                    Some(entities) => write!(f, "delete its entities with `pogo retire {entities}`"),
-                    None => f.write_str("delete the child with `pogo stop` or declare its set with an empty list"),
+                    Some(entities) => write!(f, "delete its entities with `{}`", retire_command(entities, None)),
+                    None => write!(f, "delete its children with `{}`", retire_command(kind.as_str(), None)),
                 }
             }
             Self::NoMemberHasLabel { label, value } => {
@@ -408,6 +409,9 @@ pub struct Explanation {
     /// Why the child has not been stopped yet, if it has to move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_delay: Option<StopDelay>,
+    /// The children that must be ready elsewhere first, if the stop waits for the child's `spread` group. At most ten are listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_up_by: Vec<ChildId>,
     /// The due time of the child's alarm, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm_at_ms: Option<u64>,

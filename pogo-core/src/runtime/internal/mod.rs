@@ -23,7 +23,7 @@ use super::{
     driver::{slow_failover, startup::launch_in_virtual_time},
     error::{StartError, Stopped},
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
-    operations::{polled_list::Poller, reachability},
+    operations::{list_sources, polled_list::Poller, reachability, removed_kinds},
 };
 pub use crate::node::features::{
     rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
@@ -147,6 +147,14 @@ pub async fn collection_notice(member: &Supervisor<()>) -> Result<Option<String>
     member.read(move |node| node.collection_notice()).await
 }
 
+/// Returns the notices for operators about polled lists, and about kinds that no member registers.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn job_notices(member: &Supervisor<()>) -> Result<Vec<String>, Stopped> {
+    member.read(|node| [list_sources::notices(node), removed_kinds::notices(node)].concat()).await
+}
+
 /// Returns the names that an operator has forgotten.
 ///
 /// # Errors
@@ -171,7 +179,7 @@ pub async fn rollout_problems(member: &Supervisor<()>) -> Result<Vec<RolloutProb
     member.read(move |node| node.rollout_problems()).await
 }
 
-/// Returns the stage of this process's trial.
+/// Returns the stage of this process's trial for the readiness probe. A process that has been ready for a minute counts as proven.
 ///
 /// # Errors
 /// Returns [`Stopped`] if the supervisor has stopped.
@@ -180,5 +188,5 @@ pub async fn rollout_problems(member: &Supervisor<()>) -> Result<Vec<RolloutProb
     reason = "a path is not generic over the lifetime"
 )]
 pub async fn trial_stage(member: &Supervisor<()>) -> Result<TrialStage, Stopped> {
-    member.read(move |node| node.trial_stage()).await
+    member.read(move |node| node.probe_stage()).await
 }

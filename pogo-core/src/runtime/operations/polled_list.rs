@@ -13,10 +13,13 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::apply::{self, ApplyError, ApplyOptions, Caller};
+use super::{
+    apply::{self, ApplyError, ApplyOptions, Caller},
+    list_sources::{Source, source},
+};
 use crate::{
     LOG,
-    id::{ChildId, Kind, SetName},
+    id::{ChildId, Kind, MemberName, SetName},
     invisible::Escaped,
     node::{
         Declaration, Inspect,
@@ -39,6 +42,11 @@ use crate::{
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after a failed poll. It doubles up to the interval.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+/// Returns the id and kind of the child that polls the list of `kind`.
+pub(in crate::runtime) fn poller_name(kind: &str) -> String {
+    format!("{kind}.list")
+}
 
 /// Changes the settings of a spec.
 pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
@@ -66,6 +74,9 @@ enum PollError {
     Query(String),
     #[error("the row {key:?} is ignored: {reason}")]
     Row { key: String, reason: String },
+    /// This is normal during a deploy, so it does not make the poller unhealthy.
+    #[error("the query does not apply while {0} declares a fixed list")]
+    FixedList(MemberName),
     #[error("cannot apply the list: {0}")]
     Apply(#[from] ApplyError),
     #[error(transparent)]
@@ -116,6 +127,7 @@ impl Poller {
         let mut caller = Caller::Declaration;
         let mut applied = None;
         let mut reported = None;
+        let mut is_yielding = false;
         let mut retry = FIRST_RETRY;
 
         loop {
@@ -124,7 +136,13 @@ impl Poller {
                 caller = Caller::Poller;
             }
 
-            let problem = outcome.err().map(|it| it.to_string());
+            let was_yielding = is_yielding;
+            is_yielding = matches!(outcome, Err(PollError::FixedList(_)));
+            let mut problem = outcome.err().map(|it| it.to_string());
+            if let Some(reason) = problem.take_if(|_| is_yielding).filter(|_| !was_yielding) {
+                tracing::info!(target: LOG, set = %Escaped(&set), "{}", Escaped(reason));
+            }
+
             if problem != reported {
                 report(&cx, &set, problem.as_deref());
                 reported = problem;
@@ -154,6 +172,13 @@ impl Poller {
         let List { specs, keep, invalid } = self.list_of(self.load().await?, member);
         let specs = member.read(move |node| node.with_default_mode(specs)).await?;
 
+        // This check follows the query, which may take long. A canary also shows in this way whether its query works.
+        let name = set.clone();
+        if let Some(Source::Fixed(declarer)) = member.read(move |node| source(node, &name)).await? {
+            *applied = None;
+            return Err(PollError::FixedList(declarer));
+        }
+
         let mut ours = Manifest::new(stored.as_ref().map_or(0, |it| it.revision), &specs, &keep);
         if !stored.is_some_and(|it| it.is_same_list(&ours)) {
             ours.revision = ours.revision.saturating_add(1);
@@ -176,8 +201,14 @@ impl Poller {
         }
 
         *applied = None;
+        let is_empty = specs.is_empty() && options.keep.is_empty();
         match apply::run(member.clone(), caller, specs, &options).await {
-            Ok(report) if report.superseded_by.is_none() => *applied = Some(ours),
+            Ok(report) if report.superseded_by.is_none() => {
+                if is_empty && !report.stopped.is_empty() {
+                    warn_of_empty_list(set, report.stopped.len());
+                }
+                *applied = Some(ours);
+            }
             // Another poller has stored a list. The next poll continues from its revision.
             Ok(_) | Err(ApplyError::RevisionConflict { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -258,6 +289,15 @@ fn is_in_effect(node: Inspect<'_>, specs: Vec<ChildSpec>, options: ApplyOptions)
 
     node.plan_removals(&listed, &list).is_empty()
         && node.plan_list(specs, &list).iter().all(|it| matches!(it.action, Ok(Action::Keep)))
+}
+
+fn warn_of_empty_list(set: &SetName, stopped: usize) {
+    tracing::warn!(
+        target: LOG,
+        set = %Escaped(set),
+        stopped,
+        "the query has returned no rows, so all its workers are stopped; if that is not intended, check the query and its data"
+    );
 }
 
 fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>) {
