@@ -107,13 +107,13 @@ mod tests {
         let query = || Some(Source::Query("old-poller".parse().unwrap()));
 
         for (names, expected) in [
-            (&["new-fixed", "old-fixed"][..], None),
-            (&["new-fixed", "new-poller"], fixed("new-fixed")),
-            (&["old-fixed", "new-poller"], fixed("old-fixed")),
-            (&["new-fixed", "joining-poller"], fixed("new-fixed")),
-            (&["new-fixed", "old-poller"], query()),
-            (&["new-fixed", "new-poller", "old-poller"], query()),
-            (&["old-fixed", "old-poller"], fixed("old-fixed")),
+            (vec!["new-fixed", "old-fixed"], None),
+            (vec!["new-fixed", "new-poller"], fixed("new-fixed")),
+            (vec!["old-fixed", "new-poller"], fixed("old-fixed")),
+            (vec!["new-fixed", "joining-poller"], fixed("new-fixed")),
+            (vec!["new-fixed", "old-poller"], query()),
+            (vec!["new-fixed", "new-poller", "old-poller"], query()),
+            (vec!["old-fixed", "old-poller"], fixed("old-fixed")),
         ] {
             let members: Vec<_> = names.iter().map(|name| member(name)).collect();
             let declarers = names.iter().filter(|name| name.ends_with("fixed"));

@@ -279,8 +279,15 @@ impl Local {
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
-        let ReportExtras { endpoint, finding, unhealthy, failure, waits_for, offer } =
-            self.extras();
+        let ReportExtras {
+            endpoint,
+            finding,
+            unhealthy,
+            failure,
+            waits_for,
+            offer,
+            first_shutdown: _,
+        } = self.extras();
 
         let unhealthy =
             self.state.store_error().or(unhealthy.as_ref()).filter(|_| self.is_active()).cloned();
