@@ -183,12 +183,12 @@ impl View {
             .collect()
     }
 
-    /// Returns the reason why this member, as the guardian of `member`, must not expel it now.
+    /// Returns the reason why this member, as the guardian of `member`, must not expel it now. `ttl` is that of `member`.
     ///
     /// [`IMMUNITY`] does not apply. The member's strict children have stopped, so sparing it would only prolong their outage.
-    pub(super) fn guardian_obstacle(&self, member: &MemberId) -> Option<Obstacle> {
+    pub(super) fn guardian_obstacle(&self, member: &MemberId, ttl: Duration) -> Option<Obstacle> {
         let store_error = self.last_store_error.filter(|_| self.has_session_failed);
-        let is_trusted = trusts_counters(store_error.map(|at| at.elapsed()), self.ttl);
+        let is_trusted = trusts_counters(store_error.map(|at| at.elapsed()), ttl);
 
         if !self.is_synced || self.is_degraded || !is_trusted {
             Some(Obstacle::StoreError)

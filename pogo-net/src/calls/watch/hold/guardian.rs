@@ -5,13 +5,15 @@ use std::{io, sync::Arc};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
     guardian::{Guardian, trusts_counters},
-    id::MemberId,
     membership::{ExpelOutcome, Incoming, MembershipError, Stream},
     mutant::is_mutated,
 };
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Context, Obstacle, wire};
+use super::{
+    Context, Obstacle,
+    wire::{self, Hello},
+};
 use crate::calls::{CONNECT_TIMEOUT, LOG};
 
 /// Guards the member of each incoming stream.
@@ -29,12 +31,12 @@ pub(super) async fn guard_members(context: Arc<Context>, mut streams: mpsc::Rece
 
 async fn guard(context: &Context, incoming: Incoming) {
     let Ok(mut stream) = incoming() else { return };
-    let Ok(Ok(Some(member))) = timeout(CONNECT_TIMEOUT, accept(context, &mut stream)).await else {
+    let Ok(Ok(Some(hello))) = timeout(CONNECT_TIMEOUT, accept(context, &mut stream)).await else {
         return;
     };
 
     let mut guardian = Guardian::default();
-    answer_pings(context, &member, &mut guardian, stream).await;
+    answer_pings(context, &hello, &mut guardian, stream).await;
 
     // A firewall may have closed the stream, so the member may still use its hold.
     while let Some(due) = guardian.due() {
@@ -46,13 +48,13 @@ async fn guard(context: &Context, incoming: Incoming) {
         };
 
         if let Some(counter) = guardian.expire(now) {
-            expel(context, &member, counter).await;
+            expel(context, &hello, counter).await;
         }
     }
 }
 
-/// Answers the hello. Returns the member if this session can guard it.
-async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<MemberId>> {
+/// Answers the hello. Returns it if this session can guard the member.
+async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<Hello>> {
     let hello = wire::read_hello(stream).await?;
 
     // A member that names this session has read it from this server or a later one. Store errors of earlier sessions therefore
@@ -61,7 +63,7 @@ async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<Mem
         return Ok(None);
     }
 
-    let mut obstacle = find_obstacle(context, &hello.member);
+    let mut obstacle = find_obstacle(context, &hello);
     if obstacle.is_none() {
         // This changes nothing, but shows whether this session's connection has the counters.
         obstacle = match context.store.raise(0).await {
@@ -72,13 +74,13 @@ async fn accept(context: &Context, stream: &mut Stream) -> io::Result<Option<Mem
     }
 
     wire::send_answer(stream, obstacle).await?;
-    Ok(obstacle.is_none().then_some(hello.member))
+    Ok(obstacle.is_none().then_some(hello))
 }
 
 /// Returns, and so closes the stream, when it has broken or the member is overdue.
 async fn answer_pings(
     context: &Context,
-    member: &MemberId,
+    hello: &Hello,
     guardian: &mut Guardian,
     mut stream: Stream,
 ) {
@@ -89,7 +91,7 @@ async fn answer_pings(
     while let Ok(Ok(ping)) = timeout(time_left(guardian), wire::read_ping(&mut stream)).await
         && guardian.on_ping(context.now(), ping)
     {
-        let obstacle = find_obstacle(context, member);
+        let obstacle = find_obstacle(context, hello);
 
         // After a failed answer, unread pings may still have a higher counter.
         if timeout(time_left(guardian), wire::send_answer(&mut stream, obstacle)).await.is_err() {
@@ -98,23 +100,22 @@ async fn answer_pings(
     }
 }
 
-/// Returns the reason why this session must not expel `member` now.
-fn find_obstacle(context: &Context, member: &MemberId) -> Option<Obstacle> {
-    let view = context.view.borrow();
-
+/// Returns the reason why this session must not expel the member now.
+fn find_obstacle(context: &Context, hello: &Hello) -> Option<Obstacle> {
     // The view learns of a reconnection only after the events that precede it.
-    if !trusts_counters(context.store.since_reconnect(), view.ttl) {
+    if !trusts_counters(context.store.since_reconnect(), hello.ttl) {
         return Some(Obstacle::StoreError);
     }
-    view.guardian_obstacle(member)
+    context.view.borrow().guardian_obstacle(&hello.member, hello.ttl)
 }
 
-async fn expel(context: &Context, member: &MemberId, counter: u64) {
+async fn expel(context: &Context, hello: &Hello, counter: u64) {
+    let member = &hello.member;
     if !context.view.borrow().lists(member) {
         return;
     }
 
-    if let Some(obstacle) = find_obstacle(context, member) {
+    if let Some(obstacle) = find_obstacle(context, hello) {
         let reason = obstacle.describe();
         return tracing::info!(target: LOG, %member, reason, "a member's pings have ended, but it keeps its lease");
     }

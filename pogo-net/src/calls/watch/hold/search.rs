@@ -80,7 +80,8 @@ impl<D: Fn(Target) -> F, F: Future<Output = io::Result<Stream>>> Search<D> {
     }
 
     async fn ask(&mut self, context: &Context, target: &Target) -> Result<Stream, Obstacle> {
-        let hello = Hello { member: context.me.clone(), guardian: target.id.clone() };
+        let ttl = context.view.borrow().ttl;
+        let hello = Hello { member: context.me.clone(), guardian: target.id.clone(), ttl };
         let dialling = (self.dial)(target.clone());
         let opening = async {
             let mut stream = dialling.await?;

@@ -1,7 +1,7 @@
 //! The messages of a hold stream. Numbers are little-endian.
 //!
 //! ```text
-//! hello    length (2 bytes)    the member's and the guardian's session, in postcard
+//! hello    length (2 bytes)    the member's and the guardian's session, and the member's ttl, in postcard
 //! ping     counter (8 bytes)   wait in nanoseconds (8 bytes)
 //! answer   one byte: 0, or the reason why the guardian would not expel the member
 //! ```
@@ -32,6 +32,8 @@ const ANSWERS: [(u8, Obstacle); 4] = [
 pub(super) struct Hello {
     pub(super) member: MemberId,
     pub(super) guardian: MemberId,
+    /// The member's lease period, for which its guardian pauses after a store error.
+    pub(super) ttl: Duration,
 }
 
 pub(super) async fn send_hello(

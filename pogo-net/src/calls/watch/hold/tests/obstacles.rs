@@ -111,6 +111,17 @@ async fn guardian_expels_nobody_after_a_reconnection_that_its_feed_has_not_shown
 }
 
 #[tokio::test(start_paused = true)]
+async fn pause_after_a_store_error_lasts_for_the_ttl_of_the_member() {
+    let mut cluster = cluster(&[2, 0]).await;
+    cluster.context(1).view.send_modify(|view| view.ttl = F / 2);
+    cluster.kill(0);
+    report_store_error(&cluster, 1);
+
+    cluster.run_for(TTL * 2).await;
+    assert_eq!(cluster.expulsions(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn guardian_with_a_store_error_answers_until_it_is_replaced() {
     let mut cluster = cluster(&[2, 0, 0]).await;
     cluster.inject(|faults| faults.is_store_stalled = true);
