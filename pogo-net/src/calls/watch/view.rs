@@ -61,8 +61,8 @@ pub(in crate::calls) struct View {
     is_synced: bool,
     is_degraded: bool,
     last_store_error: Option<Instant>,
-    /// Whether that error is from the current session.
-    has_session_failed: bool,
+    /// The same, but only within the current session.
+    last_session_error: Option<Instant>,
     /// It is kept here so that the metrics continue in a new session.
     pub(super) hold_status: Arc<Mutex<HoldStatus>>,
 }
@@ -88,7 +88,7 @@ impl View {
         if std::mem::take(&mut self.is_degraded) {
             self.note_store_error();
         }
-        self.has_session_failed = false;
+        self.last_session_error = None;
     }
 
     /// Applies an event, and removes the announcement from it. Returns whether the view may have changed.
@@ -119,7 +119,7 @@ impl View {
 
     pub(super) fn note_store_error(&mut self) {
         self.last_store_error = Some(Instant::now());
-        self.has_session_failed = true;
+        self.last_session_error = self.last_store_error;
     }
 
     fn member_up(&mut self, info: &mut MemberInfo) {
@@ -187,8 +187,7 @@ impl View {
     ///
     /// [`IMMUNITY`] does not apply. The member's strict children have stopped, so sparing it would only prolong their outage.
     pub(super) fn guardian_obstacle(&self, member: &MemberId, ttl: Duration) -> Option<Obstacle> {
-        let store_error = self.last_store_error.filter(|_| self.has_session_failed);
-        let is_trusted = trusts_counters(store_error.map(|at| at.elapsed()), ttl);
+        let is_trusted = trusts_counters(self.last_session_error.map(|at| at.elapsed()), ttl);
 
         if !self.is_synced || self.is_degraded || !is_trusted {
             Some(Obstacle::StoreError)

@@ -127,7 +127,7 @@ async fn expel(context: &Context, hello: &Hello, counter: u64) {
         ),
         // The member has left, or has replaced its guardian.
         Ok(outcome) => {
-            tracing::debug!(target: LOG, %member, ?outcome, "no longer guarding a member")
+            tracing::debug!(target: LOG, %member, ?outcome, "no longer guarding a member");
         }
         Err(error) => {
             tracing::info!(target: LOG, %member, %error, "cannot expel a member whose pings have ended");

@@ -4,7 +4,7 @@ use pogo_core::{
 };
 
 use super::{cluster::TTL, *};
-use crate::calls::watch::{hold::Obstacle, view::View};
+use crate::calls::watch::hold::Obstacle;
 
 #[track_caller]
 fn assert_reports(cluster: &Cluster, expected: Option<Obstacle>) {
@@ -36,7 +36,7 @@ async fn peer_that_appears_soon_takes_effect_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn peer_that_appears_late_waits_for_the_lease_in_hand() {
-    for (guarded_for, failover) in [(F, TTL - F), (TTL, F)] {
+    for (guarded_for, failover) in [(F, TTL.saturating_sub(F)), (TTL, F)] {
         let mut cluster = cluster(&[2]).await;
         cluster.run_for(TTL * 2).await;
         assert!(!has_hold(&cluster));
@@ -142,7 +142,7 @@ async fn store_error_of_an_earlier_session_is_no_obstacle() {
     cluster.run_for(F).await;
     assert_reports(&cluster, Some(Obstacle::StoreError));
 
-    cluster.context(1).view.send_modify(|view: &mut View| {
+    cluster.context(1).view.send_modify(|view| {
         view.begin_session();
         view.observe(&mut Event::Synced);
     });
