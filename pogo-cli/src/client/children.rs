@@ -234,7 +234,7 @@ pub(super) async fn replace(
     change: &ReplaceArgs,
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
-    let (spec, restarts) = changed_spec(client, id, change).await?;
+    let (spec, replaced) = changed_spec(client, id, change).await?;
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
     let mut ids = vec![id.to_owned()];
@@ -242,9 +242,10 @@ pub(super) async fn replace(
     if let Some(verifier) = &mut verifier {
         verifier.next_batch(&mut ids, false).await?;
     }
-    let before = if restarts { find(client, id).await.ok() } else { None };
+    let before = if replaced.is_some() { find(client, id).await.ok() } else { None };
     let mut outcome: Outcome = client.agent.request(Method::PUT, &path, Some(body)).await?;
-    scheduled_runs::warn(&before, false);
+    let change = before.as_ref().zip(replaced.as_ref()).map(|(child, old)| (child, old, &spec));
+    scheduled_runs::warn_of_changes(change, false);
     if let Some(verifier) = &mut verifier {
         verifier.until_healthy([id]).await?;
     }
@@ -339,12 +340,12 @@ async fn wait_until_running(
     }
 }
 
-/// Fetches the child's current spec and returns it with `change` applied, and whether more than labels differ.
+/// Fetches the child's current spec and returns it with `change` applied, and the current spec if more than labels differ.
 async fn changed_spec(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
-) -> Result<(ChildSpec, bool), ClientError> {
+) -> Result<(ChildSpec, Option<ChildSpec>), ClientError> {
     change.placement.warn_of_repeated_labels(&change.labels, &change.require);
     let mut spec = read_spec(client, id).await?;
     spec.id = ChildId::new(text::exact_name(id))?;
@@ -367,8 +368,8 @@ async fn changed_spec(
     spec = change.placement.apply(spec);
     spec.validate()?;
     old.labels.clone_from(&spec.labels);
-    let restarts = old != spec;
-    Ok((spec, restarts))
+    let replaced = (old != spec).then_some(old);
+    Ok((spec, replaced))
 }
 
 #[cfg(test)]

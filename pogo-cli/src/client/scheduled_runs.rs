@@ -1,6 +1,6 @@
 //! Warns when a command interrupts a scheduled run.
 
-use pogo::{ChildInfo, Status};
+use pogo::{ChildInfo, ChildSpec, Status};
 
 use super::{
     printing::{names, note},
@@ -19,4 +19,30 @@ pub(super) fn warn<'a>(children: impl IntoIterator<Item = &'a ChildInfo>, dry_ru
         let interrupts = if dry_run { "would interrupt" } else { "interrupts" };
         note(format_args!("warning: this {interrupts} the scheduled run of {}", names(&ids)));
     }
+}
+
+/// Warns about the run in progress of each child whose spec changes from the first to the second in more than labels.
+pub(super) fn warn_of_changes<'a>(
+    changes: impl IntoIterator<Item = (&'a ChildInfo, &'a ChildSpec, &'a ChildSpec)>,
+    dry_run: bool,
+) {
+    let (with_new_grace, replaced): (Vec<_>, Vec<_>) =
+        changes.into_iter().partition(|(_, old, new)| changes_only_grace(old, new));
+    warn(replaced.into_iter().map(|(child, ..)| child), dry_run);
+
+    // The client knows neither the scope's mode nor the grace period that the run started with.
+    let busy = with_new_grace.into_iter().filter(|(child, ..)| is_in_progress(child));
+    let ids: Vec<_> = busy.map(|(child, ..)| child.id.clone()).collect();
+    if !ids.is_empty() {
+        note(format_args!(
+            "the scheduled run of {} continues, unless the job needs a quorum or its member runs 0.7.0 or earlier",
+            names(&ids)
+        ));
+    }
+}
+
+fn changes_only_grace(old: &ChildSpec, new: &ChildSpec) -> bool {
+    let mut adjusted = old.clone().shutdown(new.shutdown);
+    adjusted.labels.clone_from(&new.labels);
+    old.shutdown != new.shutdown && adjusted == *new
 }

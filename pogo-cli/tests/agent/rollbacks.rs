@@ -335,7 +335,7 @@ fn every_command_that_interrupts_a_scheduled_run_says_so() {
         format!("apply {dir}/v2.json"),
         "rollback --wait 0s --healthy-for 0s".to_owned(),
         "restart s".to_owned(),
-        "replace s --grace 7s".to_owned(),
+        "replace s --restart transient".to_owned(),
         format!("apply {dir}/other.json --prune"),
         "stop s".to_owned(),
         "pause s".to_owned(),
@@ -351,6 +351,13 @@ fn every_command_that_interrupts_a_scheduled_run_says_so() {
         wait_for("the schedule is idle", || is_running(false));
         agent.done(&["trigger", "s"]);
         wait_for("the run", || is_running(true));
+        if line.starts_with("replace") {
+            let output = agent.command(&["replace", "s", "--grace", "7s"]);
+            assert!(
+                String::from_utf8_lossy(&output.stderr).contains("of s continues"),
+                "{output:?}"
+            );
+        }
         let output = agent.command(&line.split(' ').collect::<Vec<_>>());
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("interrupts the scheduled run of s"),

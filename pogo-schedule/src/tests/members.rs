@@ -51,6 +51,7 @@ async fn work(behaviour: &str, run: Run) -> Exit {
             run.stopping().await;
             // Without a grace period, the scheduler would drop the job before it polls it again.
             tokio::task::yield_now().await;
+            run.log("cleaned up");
             Ok(())
         }
         _ => Ok(()),
@@ -123,7 +124,9 @@ async fn run_survives_a_changed_grace_period_and_then_gets_it() {
     member.pause_child(&id).await.unwrap();
 
     let run = timeout(WITHIN, triggered.wait()).await.unwrap().unwrap();
-    assert_eq!((run.outcome, run.reason), (Outcome::Succeeded, None));
+    assert_eq!(run.reason.as_deref(), Some("the job was paused"));
+    let output = history(&member, &id).await.unwrap().last_failure.unwrap().output;
+    assert_eq!(output.last().unwrap(), "cleaned up");
 }
 
 #[tokio::test]

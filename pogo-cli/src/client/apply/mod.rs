@@ -109,11 +109,11 @@ async fn report_changes(
     record: Option<&mut Record>,
 ) {
     let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
-    let restarted = report
-        .previous
-        .iter()
-        .filter(|old| specs.get(&old.id).is_some_and(|new| !cluster.keeps_running(old, new)));
-    scheduled_runs::warn(restarted.filter_map(|spec| before.get(&spec.id)), record.is_none());
+    let changes = report.previous.iter().filter_map(|old| {
+        let new = *specs.get(&old.id)?;
+        before.get(&old.id).filter(|_| !cluster.keeps_running(old, new)).map(|it| (it, old, new))
+    });
+    scheduled_runs::warn_of_changes(changes, record.is_none());
     if let Some(record) = record
         && !(report.created.is_empty() && report.changed.is_empty())
     {

@@ -11,7 +11,7 @@ use crate::{
         cluster::{Leaving, Members, Pools, Session},
         disruption::Disruptions,
         send_queue::SendQueue,
-        takeover::{Liveness, Requirement, Takeover},
+        takeover::{Facts, Liveness, Requirement, Takeover},
     },
     spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
     time::{Now, Timestamp},
@@ -70,13 +70,22 @@ impl MemberFacts<'_> {
     /// keeps its first until a quorum has confirmed the change (R17).
     pub(super) fn confirmed_shutdown(&self, local: &Local) -> Shutdown {
         let spec = local.spec();
-        let needs_quorum = matches!(self.requirement_of(spec), Some(Requirement::Quorum { .. }));
+        if self.is_grace_confirmed(spec) { spec.shutdown } else { local.first_shutdown() }
+    }
 
-        if needs_quorum && self.takeover.prior_graces().contains(&spec.id) {
-            local.first_shutdown()
-        } else {
-            spec.shutdown
-        }
+    /// Returns whether this member's quorum is valid and knows the grace period of `spec`, or whether `spec` needs none.
+    pub(in crate::node) fn is_grace_confirmed(&self, spec: &ChildSpec) -> bool {
+        let Some(quorum @ Requirement::Quorum { .. }) = self.requirement_of(spec) else {
+            return true;
+        };
+        let facts = Facts {
+            me: self.boot,
+            now: self.now.mono,
+            members: self.members,
+            configured_quorum: self.session.configured_quorum(),
+            cordons: self.session.cordons,
+        };
+        self.takeover.validity_obstacle(&spec.id, quorum, facts).is_none()
     }
 
     /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe

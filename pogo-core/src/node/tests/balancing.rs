@@ -129,7 +129,7 @@ fn replacement_starts_where_the_child_ran() {
     let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join_with_weight("b", 1);
-    let specs = vec![spec(&child).shutdown(Shutdown::Immediate)];
+    let specs = vec![with_other_args(spec(&child))];
     solo.request(Request::Start { specs, mode: StartMode::Replace, all_or_nothing: false });
     solo.leaves(&child, b"7");
     assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"7"[..]));

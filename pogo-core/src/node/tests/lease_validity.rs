@@ -798,7 +798,7 @@ fn quorum_run_restarts_only_for_a_grace_period_below_its_first() {
 fn quorum_run_restarts_for_a_changed_grace_period_beside_an_older_member() {
     let (mut solo, child) = TestNode::holder();
     let mut older = solo.node.own_metadata();
-    older.features.remove(crate::node::Feature::GraceChanges.name());
+    older.features.remove(Feature::GraceChanges.name());
     solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&older).unwrap()));
 
     solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));

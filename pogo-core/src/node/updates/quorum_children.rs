@@ -132,10 +132,7 @@ impl Node {
         }
 
         // The instance may have adopted a longer grace period on the isolated side of a partition.
-        let is_confirmed = self.member_facts().requirement_of(spec).is_none_or(|requirement| {
-            self.takeover.validity_obstacle(id, requirement, self.takeover_facts()).is_none()
-        });
-        if is_confirmed || self.members.own_role() != Role::Voter {
+        if self.member_facts().is_grace_confirmed(spec) || self.members.own_role() != Role::Voter {
             self.notify_takeover(Event::EarlierVersionsEnded(id));
         }
     }
