@@ -3,6 +3,7 @@
 use std::{error::Error, fs::File, io::Write, time::Duration};
 
 use pogo::{Builder, prelude::*, schedule::Schedule};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::control::now;
 
@@ -33,9 +34,11 @@ pub(crate) fn add(builder: Builder, member: &str) -> Result<Builder, Box<dyn Err
 async fn work(job: String, member: String) -> Exit {
     let mut log = File::options().create(true).append(true).open("jobs.log")?;
     let started = now().as_micros();
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     loop {
+        ticks.tick().await;
         log.write_all(format!("{job} {member} {started} {}\n", now().as_micros()).as_bytes())?;
-        tokio::time::sleep(TICK).await;
     }
 }

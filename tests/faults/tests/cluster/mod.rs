@@ -216,16 +216,21 @@ impl Cluster {
         });
     }
 
-    /// Blocks until the store has stalled for as long as a default lease tolerates.
-    pub(crate) fn stall_store(&self) {
-        if self.backend == Backend::Postgres {
-            self.sql("BEGIN; LOCK pogo.leases; SELECT pg_sleep(6); COMMIT").unwrap();
-        }
+    /// Makes the store answer no request for `duration`, without closing a connection. This call blocks meanwhile.
+    pub(crate) fn stall_store(&mut self, duration: Duration) {
+        self.record(format!("the store stalls for {duration:?}"));
 
-        let Some(server) = self.server.as_ref().map(Pid::from_child) else { return };
-        kill_process(server, Signal::STOP).expect("failed to send signal");
-        thread::sleep(Duration::from_millis(1_500));
-        kill_process(server, Signal::CONT).expect("failed to send signal");
+        let Some(server) = &self.server else {
+            // PostgreSQL has many processes, but each request ends with a read of this table.
+            let seconds = duration.as_secs_f64();
+            self.sql(&format!("LOCK pogo.anchors; SELECT pg_sleep({seconds})")).unwrap();
+            return;
+        };
+
+        let end = now() + duration;
+        kill_process(Pid::from_child(server), Signal::STOP).unwrap();
+        eventually("the stall ends", WITHIN, || (now() >= end).then_some(()).ok_or(()));
+        kill_process(Pid::from_child(server), Signal::CONT).unwrap();
     }
 
     /// Deletes the data directory of a voter that has exited.
