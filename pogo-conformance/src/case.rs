@@ -85,7 +85,8 @@ impl Need {
     fn is_promised(self, promises: &Capabilities) -> Option<bool> {
         Some(match self {
             Self::CompareAndSet => promises.compare_and_set > Guarantee::None,
-            Self::Claims => promises.claims > Guarantee::None,
+            // Only a session shows whether a backend with claims has hold counters.
+            Self::Claims | Self::Holds => promises.claims > Guarantee::None,
             Self::NoClaims => promises.claims == Guarantee::None,
             Self::Lease => promises.lease_ttl.is_some(),
             Self::OutlivesMembers => promises.durability >= Durability::Server,
@@ -96,8 +97,6 @@ impl Need {
             Self::QuorumRecords => promises.quorum_records,
             Self::Contacts => promises.contacts,
             Self::Expulsion => promises.expels,
-            // Only a session shows whether such a backend has the counters.
-            Self::Holds => promises.claims > Guarantee::None,
             Self::Means(_) => return None,
         })
     }

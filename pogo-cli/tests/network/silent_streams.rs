@@ -43,7 +43,7 @@ impl Pair {
             machine.inside(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
         let runtime = runtime.expect("failed to build runtime");
 
-        let [callee, caller] =
+        let [receiver, caller] =
             [("callee", callee_port), ("caller", callee_port + 1)].map(|(name, port)| {
                 let url = format!("{scheme}://127.0.0.1:{port}?seeds=127.0.0.1:{callee_port}");
                 let start = async move {
@@ -56,7 +56,7 @@ impl Pair {
             if members.len() == 2 { Ok(()) } else { Err(members) }
         });
 
-        Self { caller, callee, runtime, machine, _without_quic: without_quic }
+        Self { caller, callee: receiver, runtime, machine, _without_quic: without_quic }
     }
 
     /// Returns both ends of a new stream.
@@ -65,8 +65,8 @@ impl Pair {
         let mut incoming = self.callee.accept_raw_streams();
 
         run(&self.runtime, async move {
-            let callee = MemberName::new("callee").expect("a valid name");
-            let outbound = caller.open_raw_stream(&callee).await.expect("failed to open stream");
+            let receiver = MemberName::new("callee").expect("a valid name");
+            let outbound = caller.open_raw_stream(&receiver).await.expect("failed to open stream");
             (outbound, incoming.recv().await.expect("the member has stopped"))
         })
     }

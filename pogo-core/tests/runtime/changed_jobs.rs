@@ -87,9 +87,9 @@ async fn list_that_loses_all_its_rows_is_logged_and_has_a_notice_on_every_member
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_that_never_had_rows_has_no_notice() {
-    let (queried, mut queries) = watch::channel(0);
+    let (counter, mut queries) = watch::channel(0);
     let load = move || {
-        queried.send_modify(|count| *count += 1);
+        counter.send_modify(|count| *count += 1);
         future::ready(io::Result::Ok(Vec::new()))
     };
     let member = ready(alone().tasks_from("unused", INTERVAL, load, worker)).await;
@@ -163,9 +163,9 @@ async fn poller_applies_nothing_while_a_member_declares_a_fixed_list() {
     let old = ready(cluster.member("old").tasks("feed", [0, 1], worker)).await;
     statuses(&old, 2).await;
 
-    let (queried, mut queries) = watch::channel(0);
+    let (counter, mut queries) = watch::channel(0);
     let load = move || {
-        queried.send_modify(|count| *count += 1);
+        counter.send_modify(|count| *count += 1);
         future::ready(io::Result::Ok(vec![0, 1, 2]))
     };
     let new = ready(cluster.member("new").tasks_from("feed", INTERVAL, load, worker)).await;

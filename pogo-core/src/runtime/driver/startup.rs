@@ -31,7 +31,7 @@ use crate::{
     LOG,
     id::{BootId, MemberName},
     invisible::Escaped,
-    membership::{Backoff, Role, Session},
+    membership::{Backoff, Capabilities, Role, Session},
     memory,
     node::{Config, Node, Reply, Request, StartChildError, StartMode},
     random::Rng,
@@ -144,7 +144,7 @@ async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<
 
     // If the caller stopped waiting, this drops the only handle and the driver leaves immediately.
     drop(report.send(Ok(inner)));
-    let ended = driver.run().await;
+    let ended = Box::pin(driver.run()).await;
     let _flushed = timeout(FLUSH_TIMEOUT, membership.flush()).await;
     Some(ended)
 }
@@ -158,21 +158,18 @@ fn assemble(
     let seed = plan.joiner.seed;
     let (command_sender, commands) = mpsc::unbounded_channel();
     let (notice_sender, notices) = mpsc::unbounded_channel();
+
     // A start in virtual time makes no checks.
     plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan.config, &session);
-    let mut initial_children = (!plan.children.is_empty())
-        .then(|| put_initial(command_sender.downgrade(), plan.children, seed).boxed());
-    drop(initial_children.take_if(|_| !plan.config.awaits_checks).map(tokio::spawn));
+    let initial_children = submit_or_defer_initial(&mut plan, &command_sender);
+
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .simulated(virtual_clock.is_some())
         .abort_past_deadline(plan.abort_past_deadline);
-    let directory = Box::new(DriverDirectory(command_sender.downgrade(), plan.sets.clone()));
-    let timer =
-        virtual_clock.as_ref().map(|_| CallTimer::by(plan.runtime.clone())).unwrap_or_default();
-    let router = Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime));
+    let router = new_router(&plan, &runs, &command_sender, virtual_clock.is_some());
     let capabilities = plan.joiner.membership.capabilities();
-    let slow_failover = SlowFailover::new(&capabilities);
     let dispatcher = Dispatcher::new(Arc::clone(&router));
+
     let mut inner = Inner {
         commands: command_sender,
         ready: dispatcher.ready.subscribe(),
@@ -189,19 +186,20 @@ fn assemble(
     };
     let supervisor = Supervisor::new(Arc::new(inner.clone()));
     inner.detached = Some(Arc::clone(&supervisor.inner));
-    let has_modes = !plan.config.entities.is_empty() || capabilities.quorum.is_some();
-    spawn_operations(&supervisor, has_modes, seed);
-    let call_port = spawn_reachability(&supervisor, &me.name, &plan.config);
+    let call_port = spawn_operations(&supervisor, &me.name, &plan.config, &capabilities, seed);
+
     let mut runs = runs.with_supervisor(supervisor);
     if session.records.rows().is_some() {
         plan.config.sharded_kinds = inner.kinds.sharded().map(|(kind, _)| kind.clone()).collect();
         runs.use_rows(me.name.clone(), shards::count_on(plan.joiner.membership.name()), seed);
     }
+
     let driver = Driver {
         node: Node::new(plan.config, plan.joiner.join.boot, seed, plan.clock.now()),
         quorums: QuorumFences::new(Arc::clone(&plan.clock)),
         clock: plan.clock,
         rng: Rng::new(seed),
+        slow_failover: SlowFailover::new(&capabilities),
         capabilities,
         me,
         sessions: SessionManager::new(plan.joiner, session),
@@ -214,7 +212,6 @@ fn assemble(
         dispatcher,
         waits: WaitLog::default(),
         watchdog: Watchdog::default(),
-        slow_failover,
         lacks_listener: false,
         call_port,
         initial_children,
@@ -223,14 +220,56 @@ fn assemble(
     (driver, inner)
 }
 
+fn new_router(
+    plan: &Plan,
+    runs: &RunTable,
+    commands: &mpsc::UnboundedSender<Command>,
+    is_simulated: bool,
+) -> Arc<Router> {
+    let directory = Box::new(DriverDirectory(commands.downgrade(), plan.sets.clone()));
+    let timer =
+        if is_simulated { CallTimer::by(plan.runtime.clone()) } else { CallTimer::default() };
+
+    Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime.clone()))
+}
+
+/// Submits the initial children. If the member may still be refused, returns the future that does so instead.
+fn submit_or_defer_initial(
+    plan: &mut Plan,
+    commands: &mpsc::UnboundedSender<Command>,
+) -> Option<BoxFuture<'static, ()>> {
+    if plan.children.is_empty() {
+        return None;
+    }
+
+    let children = std::mem::take(&mut plan.children);
+    let submission = put_initial(commands.downgrade(), children, plan.joiner.seed);
+    if plan.config.awaits_checks {
+        return Some(submission.boxed());
+    }
+
+    tokio::spawn(submission);
+    None
+}
+
 /// Returns whether `Builder::start` can still refuse a member that has joined. It checks non-voters, clients and the homes of entities.
 fn may_be_refused(config: &Config, session: &Session) -> bool {
     config.metadata.role() != Role::Voter
         || (session.records.rows().is_some() && !config.entities.is_empty())
 }
 
-/// Starts the operations that run for as long as the supervisor.
-fn spawn_operations(supervisor: &Supervisor<()>, has_modes: bool, seed: u64) {
+/// Starts the operations that run for as long as the supervisor. Returns the channel on which the driver describes the call
+/// port of each session.
+fn spawn_operations(
+    supervisor: &Supervisor<()>,
+    me: &MemberName,
+    config: &Config,
+    capabilities: &Capabilities,
+    seed: u64,
+) -> watch::Sender<CallPort> {
+    let has_entity_kinds = !config.entities.is_empty();
+    let has_modes = has_entity_kinds || capabilities.quorum.is_some();
+
     for set in &supervisor.inner.declared {
         tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
     }
@@ -239,17 +278,8 @@ fn spawn_operations(supervisor: &Supervisor<()>, has_modes: bool, seed: u64) {
         // The task calls `Entity::configure`, and application code must not run on this thread (R24).
         supervisor.inner.runtime.spawn(mode_changes::maintain(supervisor.clone()));
     }
-}
 
-/// Starts the reports about unreachable members. Returns the channel on which the driver describes each session.
-fn spawn_reachability(
-    supervisor: &Supervisor<()>,
-    me: &MemberName,
-    config: &Config,
-) -> watch::Sender<CallPort> {
     let (sender, port) = watch::channel(CallPort::Open(None));
-    let has_entity_kinds = !config.entities.is_empty();
-
     tokio::spawn(reachability::monitor(supervisor.clone(), me.clone(), port, has_entity_kinds));
     sender
 }

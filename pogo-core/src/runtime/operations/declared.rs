@@ -45,7 +45,7 @@ pub(in crate::runtime) async fn maintain(
             warn_if_lasting(&declared, &supervisor, &agreement, &mut warn_at).await;
             match progress.next_revision(&agreement) {
                 Some(_) if waits_for_poller(&declared, &supervisor).await => {
-                    delay = SETTLED_INTERVAL
+                    delay = SETTLED_INTERVAL;
                 }
                 Some(revision) if apply_list(&declared, &supervisor, revision).await => {
                     progress.applied(revision);

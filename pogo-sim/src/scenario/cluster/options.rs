@@ -42,15 +42,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         ..Options::default()
     };
     if shape.backend == BackendKind::Gossip {
-        let timing = [Timing::LOCAL, Timing::LAN, Timing::LAN, Timing::WAN];
-        let at = usize::try_from(pick("timing", &[0, 1, 2, 3])).unwrap_or(0);
-        let timing = timing.get(at).unwrap_or(&Timing::LAN);
-        options.detection = timing.detection;
-        options.view_settle = timing.view_settle;
-        options.failover = draw_failover(draws);
-
-        let shortest = options.failover.iter().copied().filter(|time| !time.is_zero()).min();
-        let timing = timing.shortened(&Timing::LOCAL, shortest);
+        let timing = set_gossip_timing(&mut options, pick("timing", &[0, 1, 2, 3]), draws);
         // Limit a round trip to about a quarter of the probe timeout.
         options.latency = millis("latency", &[0, 2, 10, 40]).min(whole(timing.probe_timeout / 10));
         options.delay = millis("delay", &[0, 1, 5, 20]).min(whole(timing.probe_timeout / 20));
@@ -84,6 +76,19 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         }
     }
     Options { settle: settle(&options), check_moves: true, ..options }
+}
+
+/// Sets the preset with the number `choice`, and picks the values of `failover`. Returns the fastest timing of any process.
+fn set_gossip_timing(options: &mut Options, choice: u64, draws: Draws) -> Timing {
+    let presets = [Timing::LOCAL, Timing::LAN, Timing::LAN, Timing::WAN];
+    let preset = presets.get(usize::try_from(choice).unwrap_or(0)).unwrap_or(&Timing::LAN);
+
+    options.detection = preset.detection;
+    options.view_settle = preset.view_settle;
+    options.failover = draw_failover(draws);
+
+    let shortest = options.failover.iter().copied().filter(|time| !time.is_zero()).min();
+    preset.shortened(&Timing::LOCAL, shortest)
 }
 
 /// Picks up to three values of `failover` for some plans. With 0, a process does not have the parameter.

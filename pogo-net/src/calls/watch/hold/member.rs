@@ -95,7 +95,7 @@ impl Member {
                 Input::Answer(Ok((sent, obstacle))) => self.on_answer(now, sent, obstacle),
                 Input::Answer(Err(_)) => self.holder.on_closed(now),
                 Input::Written(_, Err(MembershipError::SessionEnded)) => return,
-                Input::Written(write, result) => self.on_written(now, write, result),
+                Input::Written(write, result) => self.on_written(now, write, &result),
                 Input::Opened(stream) => {
                     // The lease is renewed on this thread, so it cannot advance before `poll` has set the deadline.
                     let Some(lease) = lease() else { return };
@@ -130,7 +130,7 @@ impl Member {
         self.context.report(obstacle.or_else(|| is_long.then_some(Obstacle::LongHold)));
     }
 
-    fn on_written(&mut self, now: Timestamp, write: Write, result: Result<(), MembershipError>) {
+    fn on_written(&mut self, now: Timestamp, write: Write, result: &Result<(), MembershipError>) {
         match result {
             Ok(()) => {
                 let age = self.holder.on_confirmed(now, write);

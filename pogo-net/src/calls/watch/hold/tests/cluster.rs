@@ -235,11 +235,15 @@ impl Holds for Client {
         .await
     }
 
-    async fn expel(&self, member: &MemberId, limit: u64) -> Result<ExpelOutcome, MembershipError> {
+    async fn expel(
+        &self,
+        member: &MemberId,
+        counter: u64,
+    ) -> Result<ExpelOutcome, MembershipError> {
         let (guardian, member) = (self.at, number(member));
         self.request(move |state| match state.counters.get(&member).copied() {
             None => ExpelOutcome::Absent,
-            Some(counter) if counter > limit => {
+            Some(stored) if stored > counter => {
                 state.defeated += 1;
                 ExpelOutcome::Renewed
             }
