@@ -17,7 +17,7 @@ use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op},
 };
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 const REPLICAS: usize = 3;
 const STEP: Duration = Duration::from_millis(100);
@@ -43,7 +43,10 @@ impl Child for Replica {
     }
 
     async fn run(&self, _: usize, cx: ChildContext<()>) -> Exit {
-        sleep(Duration::from_secs(1)).await;
+        if timeout(Duration::from_secs(1), cx.stopping()).await.is_ok() {
+            return Ok(());
+        }
+
         self.0.ready.fetch_add(1, Ordering::Relaxed);
         cx.ready();
 
