@@ -32,7 +32,7 @@ const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The start of a report about failed calls. They are only a symptom, whereas the other reports name a cause.
 const FAILED_CALLS: &str = "calls from ";
 const EXITED: &str = "its process has probably exited, because it has closed its connections and refuses new ones; \
-                      its children move once its lease expires";
+                      its children move once its lease expires, or sooner if it has `failover`";
 const NO_PORT: &str = "it has entities or callable children, but no port for calls between members; on a store, \
                        add `calls=auto` to each member's URL";
 

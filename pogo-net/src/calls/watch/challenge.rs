@@ -117,7 +117,7 @@ impl Challenger {
                 if matches!(&reason, Spared::Store(error) if error.is_retryable()) {
                     self.view.send_modify(View::note_store_error);
                 }
-                tracing::info!(target: LOG, member = %target, %reason, "a member's call port has closed, but it keeps its lease");
+                tracing::info!(target: LOG, member = %target, %reason, "a member's call port has closed, but its watchers do not expel it");
             }
         }
 

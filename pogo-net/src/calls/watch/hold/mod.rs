@@ -47,7 +47,7 @@ impl Obstacle {
     const fn describe(self) -> &'static str {
         match self {
             Self::NoPeer => {
-                "it has no guardian: no other active member has `calls` without `expel=no`"
+                "it has no guardian: no other member is active, or none has `calls` without `expel=no`"
             }
             Self::OutdatedPeers => "it has no guardian: upgrade all members",
             Self::Unreachable => {
