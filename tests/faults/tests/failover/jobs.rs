@@ -33,7 +33,11 @@ impl Jobs {
 
             let runs = jobs.entry(job.to_owned()).or_default();
             runs.retain(|run| run.started != started);
-            runs.push(Run { member: member[1..].parse().unwrap(), started, last_tick });
+            runs.push(Run {
+                member: member.trim_start_matches('m').parse().unwrap(),
+                started,
+                last_tick,
+            });
             runs.sort_by_key(|run| run.started);
         }
         Self(jobs)

@@ -102,7 +102,7 @@ impl Service<'_> {
                 rules.push(machine.firewall("INPUT -i eth0 -j REJECT"));
             }
             Failure::OneWayCut => {
-                rules.push(machine.drop_packets_from(Lan::address(others[0]), None))
+                rules.push(machine.drop_packets_from(Lan::address(others[0]), None));
             }
         }
         let failed_at = now();
@@ -179,7 +179,9 @@ fn nothing_overlaps(backend: Backend, parameters: [&'static str; 3]) {
 
     for seed in seeds() {
         run(backend, parameters, by_tier(12, 150), seed, |service| {
-            failures.into_iter().for_each(|failure| service.fail(failure));
+            for failure in failures {
+                service.fail(failure);
+            }
         });
     }
 }
