@@ -86,7 +86,8 @@ impl StoreModel {
             Some(client) => {
                 let arrival = now + client.sampler.one_way(&self.timing);
                 let sender = client.id.clone();
-                let (link, generation) = (client.link, client.generation);
+                let link = client.link;
+                let generation = client.generation;
                 let call = HoldCall { session, id, sender, link, generation, request };
 
                 self.add_hold_step(arrival, HoldStep::Arrive(call));

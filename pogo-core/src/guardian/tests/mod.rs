@@ -21,7 +21,8 @@ fn member_is_never_expelled_before_its_deadline() {
 
 #[test]
 fn store_without_counters_gets_one_write_per_failover_and_leaves_the_lease() {
-    let (failover, ttl) = (Duration::from_secs(2), Duration::from_secs(5));
+    let failover = Duration::from_secs(2);
+    let ttl = Duration::from_secs(5);
     let mut holder = Holder::new(Timestamp::ZERO, failover, ttl);
 
     let mut writes = 0;

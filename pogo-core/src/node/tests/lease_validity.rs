@@ -541,16 +541,22 @@ fn release_does_not_skip_the_takeover_wait_after_quorum_loss() {
     assert_eq!(solo.started.len(), 1);
 }
 
+/// Returns a member that has just stalled for longer than its quorum lasts. A draining voter has released a child to it meanwhile.
+fn stalled_recipient() -> TestNode {
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
+    solo.report("e", &child, ReportPhase::Running);
+    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
+
+    solo.hear_for(WINDOW * 2, &[]);
+    solo.report("e", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    solo
+}
+
 #[test]
 fn release_of_a_draining_voter_is_taken_after_a_stall_if_all_voters_answer() {
     for (answering, starts) in [(&["b", "c", "d", "e"][..], 1), (&["b", "c", "d"], 0)] {
-        let child = TestNode::child_of_then_a("e");
-        let mut solo = TestNode::five(&child);
-        solo.report("e", &child, ReportPhase::Running);
-        solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
-
-        solo.hear_for(WINDOW * 2, &[]);
-        solo.report("e", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+        let mut solo = stalled_recipient();
         solo.hear_for(WINDOW / 2, answering);
         assert_eq!(solo.started.len(), starts);
     }
@@ -559,13 +565,7 @@ fn release_of_a_draining_voter_is_taken_after_a_stall_if_all_voters_answer() {
 /// The draining voter leaves soon, and the waiver needs its answer.
 #[test]
 fn release_is_taken_after_a_stall_as_soon_as_the_last_voter_answers() {
-    let child = TestNode::child_of_then_a("e");
-    let mut solo = TestNode::five(&child);
-    solo.report("e", &child, ReportPhase::Running);
-    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
-
-    solo.hear_for(WINDOW * 2, &[]);
-    solo.report("e", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    let mut solo = stalled_recipient();
     solo.hear_for(WINDOW / 5, &["b", "c", "d"]);
     solo.hear_for(WINDOW / 10, &["b", "c", "d", "e"]);
     assert_eq!(solo.started.len(), 1);

@@ -52,8 +52,11 @@ fn choose(
 
 /// Returns a notice for each polled set that needs an explanation.
 pub(in crate::runtime) fn notices(node: Inspect<'_>) -> Vec<String> {
-    let notice_of = |set: &SetName| {
-        match source(node, set) {
+    node.set_records().iter().filter_map(|(set, _)| notice_of(node, set)).collect()
+}
+
+fn notice_of(node: Inspect<'_>, set: &SetName) -> Option<String> {
+    match source(node, set) {
         Some(Source::Fixed(member)) => Some(format!(
             "set {set} follows the fixed list of {member}; its query applies once no live member declares a list"
         )),
@@ -67,8 +70,6 @@ pub(in crate::runtime) fn notices(node: Inspect<'_>) -> Vec<String> {
             )
         }),
     }
-    };
-    node.set_records().iter().filter_map(|(set, _)| notice_of(set)).collect()
 }
 
 fn has_lost_its_rows(node: Inspect<'_>, set: &SetName) -> bool {

@@ -135,7 +135,8 @@ impl Process {
     }
 
     fn read_report(&mut self, machine: usize, report: Report) {
-        let (now, timeout) = (self.voter.now, self.release_timeout());
+        let now = self.voter.now;
+        let timeout = self.release_timeout();
         let Some(peer) = self.peers[machine].as_mut().filter(|peer| peer.report != report) else {
             return;
         };
@@ -157,7 +158,8 @@ impl Process {
         let new =
             Peer { process, silent_ticks: 0, report: Report::None, released_at: None, wants_child };
         let peer = self.peers[machine].get_or_insert(new);
-        (peer.silent_ticks, peer.wants_child) = (0, wants_child);
+        peer.silent_ticks = 0;
+        peer.wants_child = wants_child;
         self.read_report(machine, report);
 
         let voter = &mut self.voter;
@@ -223,12 +225,13 @@ impl Process {
             return false;
         }
 
-        let (facts, timeout) = (self.voter.facts(), self.release_timeout());
+        let facts = self.voter.facts();
+        let timeout = self.release_timeout();
         let mut is_released_here = false;
         for peer in self.peers.iter().flatten() {
-            let (Report::Release { to }, Some(at)) = (peer.report, peer.released_at) else {
-                continue;
-            };
+            let Report::Release { to } = peer.report else { continue };
+            let Some(at) = peer.released_at else { continue };
+
             if to == *me {
                 is_released_here |= takeover.is_release_valid(child, at, timeout, facts);
             } else if members.is_live(boot(to))

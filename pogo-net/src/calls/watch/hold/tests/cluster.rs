@@ -196,7 +196,8 @@ impl Client {
         &self,
         apply: impl FnOnce(&mut State) -> T + Send + 'static,
     ) -> Result<T, MembershipError> {
-        let (at, network) = (self.at, Arc::clone(&self.network));
+        let at = self.at;
+        let network = Arc::clone(&self.network);
         if network.faults.borrow().without_counters.contains(&at) {
             return Err(MembershipError::Unsupported { backend: "store", what: "counters" });
         }
@@ -240,7 +241,8 @@ impl Holds for Client {
         member: &MemberId,
         counter: u64,
     ) -> Result<ExpelOutcome, MembershipError> {
-        let (guardian, member) = (self.at, number(member));
+        let guardian = self.at;
+        let member = number(member);
         self.request(move |state| match state.counters.get(&member).copied() {
             None => ExpelOutcome::Absent,
             Some(stored) if stored > counter => {
@@ -304,7 +306,8 @@ impl Cluster {
         let failover = Duration::from_secs(failover_seconds);
         let holding = (!failover.is_zero()).then(|| {
             self.failovers.insert(at, failover);
-            let (clock, network) = (Arc::clone(&network), Arc::clone(&network));
+            let clock = Arc::clone(&network);
+            let network = Arc::clone(&network);
             let dial = move |target: Target| Arc::clone(&network).dial(at, number(&target.id));
             hold(Arc::clone(&context), failover, move || Some(clock.now().mono + TTL), dial)
         });
