@@ -50,8 +50,8 @@ pub(crate) enum SnapshotCommand {
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
     /// others. See docs/production/snapshots.md.
     ///
-    /// If the cluster has no children, checkpoints are missing or a restore is unfinished, an existing
-    /// backup is kept as FILE.previous.
+    /// An existing backup is kept as FILE.previous if it is much larger than the new one, if checkpoints are
+    /// missing, or if a restore is unfinished.
     ///
     /// The file has a format version and a checksum, and names its scope. A save that is not exact fails if the
     /// fencing epoch rises while it runs, or if a child ends and its retention expires. Save again in that case.
@@ -133,6 +133,9 @@ struct Saved {
     #[serde(flatten)]
     summary: SnapshotSummary,
     scope: Option<String>,
+    /// Where the earlier backup is kept, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<String>,
 }
 
 /// The response to `--abandon`.
@@ -298,23 +301,19 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
             printable(reason)
         ));
     }
+
+    let previous = if is_stdout { Ok(None) } else { keep_earlier(file, &snapshot) };
+    let previous = previous.map_err(|error| file_error(file, &error))?;
+    let previous = previous.map(|copy| copy.display().to_string());
+
     drop(snapshot);
     spool.rewind()?;
     if is_stdout {
         io::copy(&mut spool, &mut io::stdout())?;
         return Ok(io::stdout().flush()?);
     }
-    if let Some(loss) = possible_loss(&summary)
-        && let Some(copy) = keep_earlier(file, &summary).map_err(|it| file_error(file, &it))?
-    {
-        let copy = printable(&copy.display().to_string());
-        drop(writeln!(
-            io::stderr(),
-            "pogo: warning: {loss}, so the earlier backup is kept as {copy}"
-        ));
-    }
     replace(file, &mut spool).map_err(|error| file_error(file, &error))?;
-    client.show(&Saved { summary, scope }, describe_save)
+    client.show(&Saved { summary, scope, previous }, describe_save)
 }
 
 /// Reports the wait for the first part of a save. The member sends nothing until it has read the whole store.
@@ -420,39 +419,32 @@ fn resolve(file: &Path) -> io::Result<PathBuf> {
     fs::canonicalize(file).or_else(|_absent| std::path::absolute(file))
 }
 
-/// Returns why a new snapshot may lack data that an earlier one has, if there is a reason.
-const fn possible_loss(summary: &SnapshotSummary) -> Option<&'static str> {
-    if summary.during_restore {
-        Some("a restore has not finished")
-    } else if summary.children == 0 {
-        Some("the cluster has no children")
-    } else if summary.missing_state > 0 {
-        Some("checkpoints are missing")
-    } else {
-        None
-    }
-}
-
-/// Returns whether the snapshot `new` shows a data loss that `earlier` does not.
-fn shows_loss(new: &SnapshotSummary, earlier: &SnapshotSummary) -> bool {
-    let is_emptied = earlier.children > 0 || (earlier.ended > 0 && new.ended == 0);
-    // Scheduled saves must not add a copy each while one restore stays unfinished.
-    let is_partial =
-        new.during_restore && (!earlier.during_restore || new.children < earlier.children);
-    is_partial || (new.children == 0 && is_emptied) || new.missing_state > earlier.missing_state
-}
-
-/// Copies `file` if it has content that the snapshot `new` has lost. Returns the path of the copy, which
-/// never replaces an earlier one.
-fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf>> {
-    if !fs::metadata(file).is_ok_and(|it| it.is_file() && it.len() > 0) {
+/// Copies the backup in `file` if the snapshot `new` must not replace it, and prints a warning. Returns the path of the copy.
+fn keep_earlier<R>(file: &Path, new: &SnapshotFile<R>) -> io::Result<Option<PathBuf>> {
+    if !fs::metadata(file).is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0) {
         return Ok(None);
     }
+
     let mut earlier = File::open(file)?;
-    // A file that cannot be decoded may be from a later release.
-    if SnapshotFile::open(&mut earlier).is_ok_and(|it| !shows_loss(new, &it.summary())) {
-        return Ok(None);
-    }
+    let loss = match SnapshotFile::open(&mut earlier) {
+        Ok(earlier) => new.loss_since(&earlier),
+        // The file may be from a later release.
+        Err(_) => Some("the existing file is not a snapshot that this release can read".to_owned()),
+    };
+    let Some(loss) = loss else { return Ok(None) };
+
+    let copy = unused_copy_path(file)?;
+    earlier.rewind()?;
+    replace(&copy, &mut earlier)?;
+
+    let shown = printable(&copy.display().to_string());
+    let loss = printable(&loss);
+    drop(writeln!(io::stderr(), "pogo: warning: {loss}, so the earlier backup is kept as {shown}"));
+    Ok(Some(copy))
+}
+
+/// Returns the first of `FILE.previous`, `FILE.previous.2` and so on that does not exist.
+fn unused_copy_path(file: &Path) -> io::Result<PathBuf> {
     let with_suffix = |suffix: &str| {
         let mut name = file.as_os_str().to_owned();
         name.push(suffix);
@@ -464,9 +456,7 @@ fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf
         number += 1;
         copy = with_suffix(&format!(".previous.{number}"));
     }
-    earlier.rewind()?;
-    replace(&copy, &mut earlier)?;
-    Ok(Some(copy))
+    Ok(copy)
 }
 
 /// Replaces a file atomically, so that a failure keeps the previous backup. Only its owner can read
@@ -491,7 +481,7 @@ fn file_error(file: &Path, error: &impl ToString) -> ClientError {
     ClientError::File { path: file.to_owned(), reason: error.to_string() }
 }
 
-fn describe_save(Saved { summary, scope }: &Saved) -> String {
+fn describe_save(Saved { summary, scope, .. }: &Saved) -> String {
     let SnapshotSummary { children, with_state, missing_state, ended, running, cordons, .. } =
         *summary;
     let noun = if children == 1 { "child" } else { "children" };

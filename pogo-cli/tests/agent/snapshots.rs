@@ -169,6 +169,28 @@ fn saving_an_empty_cluster_keeps_the_earlier_backup() {
 }
 
 #[test]
+fn save_keeps_a_much_larger_or_unreadable_backup() {
+    let agent = Agent::alone();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup");
+    let save = || {
+        let earlier = fs::read(&file).unwrap();
+        let report = agent.done(&["snapshot", "save", file.to_str().unwrap(), "--json"]);
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        assert_eq!(fs::read(report["previous"].as_str().unwrap()).unwrap(), earlier);
+    };
+
+    fs::write(&file, "pogo snapshot 9\n").unwrap();
+    for id in ["a", "b"] {
+        agent.done(&["start", id, "--kind", "idle"]);
+    }
+    save();
+
+    agent.done(&["stop", "a"]);
+    save();
+}
+
+#[test]
 fn restore_is_previewed_and_limited_to_the_named_children() {
     let agent = Agent::alone();
     let dir = tempfile::tempdir().unwrap();

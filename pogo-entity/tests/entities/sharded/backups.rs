@@ -1,11 +1,11 @@
 //! Snapshots of rows, and restores that change the home of a kind (R49).
 
-use std::{convert::identity, sync::atomic::Ordering::Relaxed};
+use std::{convert::identity, io::Cursor, sync::atomic::Ordering::Relaxed};
 
 use futures_util::future::join_all;
 use pogo_core::{
     node::Status,
-    runtime::{ClusterSnapshot, RestoreOptions, internal::sharding},
+    runtime::{ClusterSnapshot, RestoreOptions, SnapshotFile, internal::sharding},
 };
 use pogo_sim::plan::BackendKind;
 
@@ -122,4 +122,52 @@ fn restored_alarm_rings() {
     assert_eq!(alarms.begun.load(Relaxed), 0);
     sim.run_for(SECOND * 40).unwrap();
     assert_eq!(alarms.ended.load(Relaxed), 1);
+}
+
+fn open(snapshot: &ClusterSnapshot) -> SnapshotFile<Cursor<Vec<u8>>> {
+    SnapshotFile::open(Cursor::new(snapshot.to_bytes())).unwrap()
+}
+
+#[test]
+fn much_larger_backup_is_kept_in_either_home() {
+    for mut bank in [Bank::new(), bank(1, identity)] {
+        for name in names(4) {
+            bank.act(&name, Act::Grow(10_000)).unwrap();
+        }
+        let backup = save(&mut bank.sim);
+        let loss = |new: &ClusterSnapshot| open(new).loss_since(&open(&backup));
+        let without = |lost: &[&str]| {
+            backup.clone().select(|id, _| !lost.contains(&id.as_str().trim_start_matches("purse/")))
+        };
+
+        assert_eq!(loss(&backup), None);
+        assert_eq!(loss(&without(&["0"])), None);
+        assert!(loss(&without(&["0", "1"])).unwrap().ends_with("children has fallen from 4 to 2"));
+
+        // The entities exist, but are empty.
+        for name in names(4) {
+            bank.act(&name, Act::Grow(0)).unwrap();
+        }
+        assert!(loss(&save(&mut bank.sim)).unwrap().contains("stored bytes"));
+    }
+}
+
+#[test]
+fn loss_of_one_kind_counts_unless_it_is_negligible() {
+    let mut purses = bank(1, identity);
+    for name in names(20) {
+        purses.act(&name, Act::Grow(1_000)).unwrap();
+    }
+    let without_timers = save(&mut purses.sim);
+
+    for (count, is_kept) in [(1, false), (3, true)] {
+        let (mut sim, _) = timers(1, identity);
+        for index in 0..count {
+            sim.block_on(timer(&sim, "m0", index).add()).unwrap().unwrap();
+        }
+        restore(&mut sim, &without_timers, |options| options.allow_pending = true);
+
+        let loss = open(&without_timers).loss_since(&open(&save(&mut sim)));
+        assert_eq!(loss.is_some_and(|reason| reason.contains("kind \"timer\"")), is_kept);
+    }
 }

@@ -82,7 +82,7 @@ impl Encoder {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
     offset: u64,
-    len: usize,
+    pub(super) len: usize,
     hash: u64,
 }
 

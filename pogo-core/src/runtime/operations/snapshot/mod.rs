@@ -5,6 +5,7 @@ mod save;
 pub(in crate::runtime) mod stream;
 
 mod codec;
+mod comparison;
 mod cordons;
 mod dump;
 pub(in crate::runtime) mod file;

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{blocking, codec::Extent};
@@ -26,6 +27,16 @@ impl<T: DeserializeOwned> Slot<T> {
         match self {
             Self::InMemory(item) => Ok(item),
             Self::InFile(extent) => extent.read(file),
+        }
+    }
+}
+
+impl Slot<Bytes> {
+    /// Returns the number of bytes, without reading them. In a file, that includes their length prefix.
+    pub(super) const fn size(&self) -> usize {
+        match self {
+            Self::InMemory(bytes) => bytes.len(),
+            Self::InFile(extent) => extent.len,
         }
     }
 }
