@@ -163,6 +163,11 @@ impl Commits {
 
     /// Returns when the child must run next.
     fn wake_time(&self) -> Option<Time> {
+        // The due time of a row already covers its outbox.
+        if !self.draft.outbox.is_empty() && sharding::is_hosted(&self.child) {
+            return self.handler_time();
+        }
+
         let maintenance = self.draft.maintenance_time(|| self.child.now().into());
         self.handler_time().into_iter().chain(maintenance).min()
     }
@@ -191,6 +196,11 @@ impl Commits {
     fn dispatch(&mut self) {
         self.relay.dispatch(&self.stored.outbox, &self.draft.outbox);
         self.meter.run.set_outbox_since(self.relay.waiting_since());
+
+        // Otherwise the next write carries the status.
+        if self.changes.is_none() {
+            self.relay.report_status(&self.stored.outbox);
+        }
     }
 
     /// Sends a response as soon as its basis is stored, and this instance is known to be current.
@@ -322,9 +332,10 @@ impl Commits {
             Origin::Client if keeps_alarm => CommitKind::State,
             Origin::Client => CommitKind::WithAlarm(alarm),
         };
+        let outbox = self.relay.status_for_checkpoint(&stored.outbox);
         let guards = mem::take(&mut self.guards);
         let result = Box::pin(async move {
-            sharding::report_workload(&child, stored.workload());
+            sharding::report_workload(&child, stored.workload(), outbox);
             child.commit(&stored, kind).await?;
             drop(guards);
             Ok(Some(stored))

@@ -111,6 +111,16 @@ impl Outbox {
         &self.0
     }
 
+    /// Returns the routes that may have an attempt. Among the effects, those are the `concurrency` oldest.
+    pub(crate) fn active_routes(&self, concurrency: usize) -> impl Iterator<Item = &Route> {
+        let mut effects = 0;
+        // The routes are in the order of their creation.
+        self.0.iter().filter(move |route| {
+            effects += usize::from(route.to.runs_effect());
+            effects <= concurrency || !route.to.runs_effect()
+        })
+    }
+
     pub(crate) fn route(&self, id: UniqueId) -> Option<&Route> {
         self.0.iter().find(|it| it.channel.id() == id)
     }
@@ -242,7 +252,7 @@ impl Target {
         self.is_effect() && !self.is_parked()
     }
 
-    const fn is_effect(&self) -> bool {
+    pub(crate) const fn is_effect(&self) -> bool {
         matches!(self, Self::Effect(_))
     }
 

@@ -29,6 +29,10 @@ impl Time {
         Self(self.0.saturating_add(millis).min(Self::LATEST))
     }
 
+    pub(crate) fn before(self, time: Duration) -> Self {
+        Self(self.0.saturating_sub(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
+    }
+
     pub(crate) const fn as_millis(self) -> u64 {
         self.0
     }

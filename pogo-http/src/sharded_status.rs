@@ -68,7 +68,7 @@ fn problem_of_kind(counts: &ShardedKind) -> Option<Problem> {
                       or give up with `pogo snapshot restore --abandon`";
         ("unfinished-restore", reason.to_owned())
     } else if counts.overdue > 0 {
-        let reason = "alarms are more than a minute late; check the shards, and the use of `max_running_entities` in `pogo kinds`";
+        let reason = "alarms or outboxes are late; check the shards, failing effects, and the use of `max_running_entities` in `pogo kinds`";
         ("overdue", format!("{} {reason}", counts.overdue))
     } else {
         return None;

@@ -185,7 +185,10 @@ impl Host {
             }
             Operation::Confirm(None)
             | Operation::SetFailures(..)
+            | Operation::SetOutbox(_)
+            | Operation::Defer(_)
             | Operation::ConfirmPause
+            | Operation::SetRequestStrikes(_)
             | Operation::Acquit
             | Operation::Quarantine
             | Operation::Delete => return,

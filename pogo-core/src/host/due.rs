@@ -1,14 +1,20 @@
 //! Wakes the rows that must run without a request: for an alarm, an outbox or their deletion (R46).
 //!
-//! A *pass* pages through the due rows of one kind. The next pass begins only after each of them has had its turn.
+//! A *pass* pages through the due rows of one kind and class. The next pass begins only after each of them has had its turn.
 
-use std::{collections::BTreeSet, mem, num::NonZeroU16, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    num::NonZeroU16,
+    time::Duration,
+};
 
 use super::{
     Cause, Effect, Host, Lane, Timer, Wake,
     lane::BATCH_ROWS,
     messages::Response,
     row::{AT_ONCE, after, time_until},
+    work::Work,
 };
 use crate::{
     id::{ChildId, Kind},
@@ -21,6 +27,8 @@ use crate::{
 };
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an empty backlog is read. Only a write that races a move of its shard adds a row without this host's knowledge.
+const EMPTY_BACKLOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How long before its due time a row is found.
 const LOOKAHEAD: Duration = Duration::from_secs(2);
 const PAGE: u16 = 256;
@@ -35,70 +43,75 @@ struct Pass {
     after: Option<(WallTime, ChildId)>,
 }
 
-/// Why a row is due. Each work has its own passes, so that a backlog of one does not delay the other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Work {
-    Outbox,
-    /// An alarm, a deletion or a postponed run.
-    Timed,
-}
-
-impl Work {
-    const ALL: [Self; 2] = [Self::Outbox, Self::Timed];
-
-    fn first_page(self, kind: &Kind, until: WallTime) -> Pass {
-        match self {
-            Self::Outbox => Pass { until: AT_ONCE, after: None },
-            Self::Timed => {
-                let earliest = after(AT_ONCE, Duration::from_millis(1));
-                let before_all = ChildId::new(format!("{kind}/")).ok();
-                Pass { until, after: before_all.map(|id| (earliest, id)) }
-            }
-        }
+impl Pass {
+    fn new(kind: &Kind, work: Work, horizon: WallTime) -> Self {
+        let (first, until) = work.due_times(horizon);
+        let before_all = ChildId::new(format!("{kind}/")).ok().filter(|_| first > AT_ONCE);
+        Self { until, after: before_all.map(|id| (first, id)) }
     }
 }
 
 /// The due rows of one kind.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    outboxes: Queue,
-    timed: Queue,
+    queues: BTreeMap<Work, Queue>,
 }
 
 impl Schedule {
-    const fn queue(&mut self, work: Work) -> &mut Queue {
-        match work {
-            Work::Outbox => &mut self.outboxes,
-            Work::Timed => &mut self.timed,
-        }
+    fn queue(&mut self, work: Work) -> &mut Queue {
+        self.queues.entry(work).or_default()
     }
 
     pub(super) fn add_shard(&mut self, of: NonZeroU16) {
-        for queue in [&mut self.outboxes, &mut self.timed] {
+        for work in Work::ALL {
+            let queue = self.queue(work);
             queue.shards = Some(of);
             queue.has_new_shard = true;
         }
     }
 
+    /// Makes the next pass of `work` begin soon, even if the previous one has found nothing.
+    pub(super) fn expect_rows(&mut self, work: Work, now: Timestamp) {
+        let queue = self.queue(work);
+        queue.next_pass = queue.next_pass.min(now + SCAN_INTERVAL);
+    }
+
     pub(super) fn note_ready(&mut self, id: &ChildId) {
-        self.outboxes.starting.remove(id);
-        self.timed.starting.remove(id);
+        for queue in self.queues.values_mut() {
+            queue.starting.remove(id);
+        }
     }
 
     /// Returns the share of a woken row.
     pub(super) fn finish(&mut self, id: &ChildId) {
-        self.note_ready(id);
-        self.outboxes.working.remove(id);
-        self.timed.working.remove(id);
+        for queue in self.queues.values_mut() {
+            queue.starting.remove(id);
+            queue.working.remove(id);
+        }
     }
 
-    /// Divides the kind's `share`. Senders can be stuck for long, so they get at most half.
-    fn share_of(&self, work: Work, share: usize) -> usize {
-        let part = match work {
-            Work::Outbox => share.saturating_sub(self.timed.working.len()).min(share / 2),
-            Work::Timed => share.saturating_sub(self.outboxes.working.len()),
-        };
-        part.max(1)
+    /// Moves a woken row to the share of `work`, because only its load has revealed its class. Returns `false` if that
+    /// share of the kind's `places` is in use.
+    pub(super) fn join(&mut self, id: &ChildId, work: Work, places: usize) -> bool {
+        let target = self.queue(work);
+        if target.working.contains(id) {
+            return true;
+        }
+        if target.working.len() >= work.share_of(places).max(1) {
+            return false;
+        }
+
+        for queue in self.queues.values_mut() {
+            queue.working.remove(id);
+        }
+        self.queue(work).working.insert(id.clone())
+    }
+
+    /// Returns how many of the kind's `places` the rows of `work` may take now.
+    fn share_of(&self, work: Work, places: usize) -> usize {
+        let others = self.queues.iter().filter(|(other, _)| **other != work);
+        let taken = others.map(|(_, queue)| queue.working.len()).sum();
+        places.saturating_sub(taken).min(work.share_of(places)).max(1)
     }
 }
 
@@ -133,11 +146,13 @@ impl Queue {
             || (is_over && !has_backlog && self.next_pass <= now.mono)
         {
             self.found.clear();
-            self.pass = Some(work.first_page(kind, until));
+            self.pass = Some(Pass::new(kind, work, until));
 
             // All kinds begin their passes together, so that they share one request.
             let fraction = Duration::from_nanos(now.mono.as_nanos() % 1_000_000_000);
-            self.next_pass = now.mono.earlier_by(fraction) + SCAN_INTERVAL;
+            let interval =
+                if work.backlog().is_some() { EMPTY_BACKLOG_INTERVAL } else { SCAN_INTERVAL };
+            self.next_pass = now.mono.earlier_by(fraction) + interval;
         }
         self.pass.as_ref().filter(|_| self.found.len() < PAGE.into())
     }
@@ -211,9 +226,12 @@ impl Host {
     }
 
     fn on_page(&mut self, kind: &Kind, work: Work, page: Vec<RowHead>) {
-        let Some(queue) = self.kinds.get_mut(kind).map(|it| it.schedule.queue(work)) else {
-            return;
-        };
+        let Some(schedule) = self.kinds.get_mut(kind).map(|it| &mut it.schedule) else { return };
+        if !page.is_empty() {
+            schedule.expect_rows(work, self.now.mono);
+        }
+
+        let queue = schedule.queue(work);
         let key = |row: &RowHead| Some((row.status.due?, row.id.clone()));
 
         let after = page.last().filter(|_| page.len() >= PAGE.into()).and_then(key);
@@ -234,8 +252,13 @@ impl Host {
         }
     }
 
+    /// Returns how many places the due rows of each kind may take.
+    pub(super) fn places_per_kind(&self) -> usize {
+        (self.config.max_running / 2 / self.kinds.len().max(1)).max(1)
+    }
+
     pub(super) fn wake_due_rows(&mut self) {
-        let mut per_kind = (self.config.max_running / 2 / self.kinds.len().max(1)).max(1);
+        let mut per_kind = self.places_per_kind();
         if self.writes.queue.len() >= BATCH_ROWS {
             per_kind = per_kind.min(MIN_WORKING);
         }
@@ -243,6 +266,10 @@ impl Host {
         let mut wakes = Vec::new();
         for (name, kind) in &mut self.kinds {
             for work in Work::ALL {
+                if kind.schedule.queue(work).found.is_empty() {
+                    continue;
+                }
+
                 let places = kind.schedule.share_of(work, per_kind);
                 let queue = kind.schedule.queue(work);
                 while let Some((id, shard)) = queue.pop(self.now.wall, places) {
@@ -281,11 +308,12 @@ impl Host {
         if let Some(slot) = self.slots.get(id)
             && let Some(due) = slot.row.status.due.filter(|it| imminent.contains(it))
             && let Some(kind) = self.kinds.get_mut(&slot.kind)
-            && kind.schedule.timed.pass.is_none()
-            && kind.schedule.timed.found.len() < PAGE.into()
-            && kind.schedule.timed.next_pass > self.now.mono
+            && let timed = kind.schedule.queue(Work::Timed)
+            && timed.pass.is_none()
+            && timed.found.len() < PAGE.into()
+            && timed.next_pass > self.now.mono
         {
-            kind.schedule.timed.found.insert((due, id.clone()));
+            timed.found.insert((due, id.clone()));
         }
     }
 }

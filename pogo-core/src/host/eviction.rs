@@ -118,10 +118,12 @@ impl Host {
         };
 
         let rank = match slot.row.notes.workload {
-            Workload::Outbox => Rank::Sending,
-            Workload::None | Workload::Cleanup if slot.watched_until > used => Rank::Watched,
-            Workload::None if slot.row.exists() && slot.cause != Cause::Due => Rank::Used,
-            Workload::None | Workload::Cleanup => Rank::Spare,
+            // A sender that waits for a retry is woken again in time.
+            Workload::Outbox if slot.row.is_due(self.now.wall) => Rank::Sending,
+            _ if slot.watched_until > used => Rank::Watched,
+            Workload::Cleanup => Rank::Spare,
+            _ if slot.row.exists() && slot.cause != Cause::Due => Rank::Used,
+            Workload::None | Workload::Outbox => Rank::Spare,
         };
         let since = match slot.position {
             Some(it) if it.rank == Rank::Sending && rank == Rank::Sending => it.since,

@@ -118,7 +118,7 @@ impl Host {
             Some(Pause::Confirmed) => self.abandon_load(id, Refusal::Paused),
             None => {
                 let checkpoint = loaded.contents.map(|it| it.value).filter(|it| !it.is_empty());
-                self.start_or_try(id, checkpoint);
+                self.start_or_defer(id, checkpoint);
             }
         }
     }
@@ -128,6 +128,7 @@ impl Host {
         slot.phase = Phase::Running;
         slot.started = self.now.mono;
         let alarm = slot.row.notes.alarm;
+        let outbox = slot.row.notes.outbox;
 
         let args = Args::from_value(&Value::Null);
         let start = StartChild {
@@ -138,7 +139,7 @@ impl Host {
             inherited,
             token: None,
         };
-        self.emit(Effect::Start(start, alarm));
+        self.emit(Effect::Start(start, alarm, outbox));
         self.arm_alarm(id);
         self.emit(Effect::Woken(id.clone(), Ok(())));
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Lane, Workload};
+use super::{Lane, OutboxStatus, Workload};
 use crate::{
     id::{BootId, ChildId, Kind, RunId},
     membership::{
@@ -27,7 +27,9 @@ pub(crate) enum HostInput {
     /// What an entity's run would report to the node if it were a child.
     Run(Input),
     /// Describes the entity's next checkpoint.
-    Workload(ChildId, Workload),
+    Workload(ChildId, Workload, OutboxStatus),
+    /// Describes the outbox in the entity's latest checkpoint anew.
+    Outbox(ChildId, OutboxStatus),
     /// A member has begun or renewed a watch.
     Watched(ChildId),
     /// The entity has refused [`Effect::Evict`].
@@ -80,8 +82,8 @@ pub(crate) enum Refusal {
 pub(crate) enum Effect {
     /// Pass this input to the node.
     Node(Input),
-    /// Start a run, which has this stored alarm.
-    Start(StartChild, Option<WallTime>),
+    /// Start a run, which has this stored alarm and outbox.
+    Start(StartChild, Option<WallTime>, OutboxStatus),
     /// Execute an output for a run. A stop also returns the unread requests to their callers.
     Run(Output),
     /// Close the run's mailbox if no request is open, and respond with [`Input::ChildSuspends`]. Otherwise respond with

@@ -10,7 +10,8 @@
 //! | [`loads`] | Reads a row, and starts its run |
 //! | [`runs`] | Handles the inputs of a run, its alarm and its exit |
 //! | [`commits`] | Writes and confirms rows, in batches |
-//! | [`due`] | Wakes the rows that must run without a request |
+//! | [`due`], [`work`] | Wake the rows that must run without a request, by their class |
+//! | [`outboxes`] | Postpones the senders that are stuck |
 //! | [`trials`] | Finds and quarantines an entity that kills its process |
 
 mod admission;
@@ -20,31 +21,30 @@ mod eviction;
 mod lane;
 mod loads;
 mod messages;
+mod outboxes;
 pub(crate) mod row;
 mod runs;
 mod shards;
 mod slot;
 pub(crate) mod trials;
+mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-pub use self::row::Workload;
 use self::{
-    admission::Admission,
-    due::{Schedule, Work},
-    eviction::Candidates,
-    lane::Batches,
-    row::Row,
-    shards::Shard,
-    slot::Slot,
-    trials::Trials,
+    admission::Admission, due::Schedule, eviction::Candidates, lane::Batches, row::Row,
+    shards::Shard, slot::Slot, trials::Trials, work::Work,
 };
 pub(crate) use self::{
     lane::Lane,
     messages::{Cause, Effect, HostInput, Refusal, Wake},
+};
+pub use self::{
+    outboxes::{OutboxRetry, OutboxStatus},
+    row::Workload,
 };
 use crate::{
     id::{ChildId, Kind, RunId},
@@ -173,7 +173,8 @@ impl Host {
             HostInput::Wake(wake) => self.on_wake(wake),
             HostInput::Shard(output) => self.on_node_output(output),
             HostInput::Run(input) => self.on_run_input(input),
-            HostInput::Workload(id, workload) => self.on_workload(&id, workload),
+            HostInput::Workload(id, workload, outbox) => self.on_workload(&id, workload, outbox),
+            HostInput::Outbox(id, outbox) => self.on_outbox(&id, outbox),
             HostInput::Watched(id) => self.on_watched(&id),
             HostInput::InUse(id) => self.on_eviction_refused(&id),
             HostInput::Response(Lane::Loads, response) => self.on_loaded(response),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::OutboxStatus;
 use crate::{
     id::BootId,
     membership::rows::{Expected, LoadedRow, RowChange, RowEpoch, RowStatus, Tag},
@@ -19,8 +20,8 @@ pub(crate) const QUARANTINED: u16 = 4;
 /// The flag of a row that only retains a replaced state.
 pub(crate) const FORK: u16 = 8;
 
-/// The due time of a row with an outbox. It precedes every alarm.
-pub(super) const AT_ONCE: WallTime = WallTime::from_millis(0);
+/// The due time of a row whose outbox needs an attempt at once. It precedes every alarm.
+pub(crate) const AT_ONCE: WallTime = WallTime::from_millis(0);
 /// When a vacant row is woken, in case its own run has not deleted it.
 const CLEANUP_DELAY: Duration = Duration::from_secs(60);
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(300);
@@ -52,6 +53,8 @@ pub(crate) enum Pause {
 pub(crate) struct Notes {
     pub(crate) alarm: Option<WallTime>,
     pub(crate) workload: Workload,
+    #[serde(skip_serializing_if = "OutboxStatus::is_default")]
+    pub(crate) outbox: OutboxStatus,
     /// The number of successive runs that have failed.
     pub(crate) failures: u8,
     /// The error of the latest one.
@@ -64,6 +67,14 @@ pub(crate) struct Notes {
     /// The processes that have stored the latest strikes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) struck_by: Vec<BootId>,
+    /// The number of trials that may have crashed their member with a request or a message.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) request_strikes: u8,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(count: &u8) -> bool {
+    *count == 0
 }
 
 impl Notes {
@@ -97,7 +108,7 @@ impl Notes {
         let due = match self.workload {
             Workload::None => self.alarm?,
             Workload::Cleanup if is_mutated("vacant row is never due") => self.alarm?,
-            Workload::Outbox => AT_ONCE,
+            Workload::Outbox => self.retry_time(now).unwrap_or(AT_ONCE),
             Workload::Cleanup => self.alarm.unwrap_or_else(|| after(now, CLEANUP_DELAY)),
         };
         let due = due.max(self.quarantined_until.unwrap_or(AT_ONCE));
@@ -107,6 +118,12 @@ impl Notes {
 
         let delay = Duration::from_secs(2_u64.saturating_pow(self.failures.into()));
         Some(due.max(after(now, delay.min(LONGEST_POSTPONEMENT))))
+    }
+
+    /// Returns when a sender whose items have all failed must run again. It is never in the past, because that means overdue.
+    fn retry_time(&self, now: WallTime) -> Option<WallTime> {
+        let retry = self.outbox.retry?.at;
+        Some(self.alarm.map_or(retry, |alarm| alarm.min(retry)).max(now))
     }
 
     fn encode(&self) -> Bytes {
@@ -179,8 +196,19 @@ impl Row {
 
     /// Returns the write of this row's notes and strikes, and the row after it. Without a `value`, the stored one stays.
     pub(crate) fn write(self, tag: Tag, value: Option<Bytes>, now: WallTime) -> (RowChange, Self) {
+        let due = self.notes.due(now);
+        self.write_due_at(tag, value, due)
+    }
+
+    /// Like [`write`](Self::write), with a due time that does not follow from the notes.
+    pub(super) fn write_due_at(
+        self,
+        tag: Tag,
+        value: Option<Bytes>,
+        due: Option<WallTime>,
+    ) -> (RowChange, Self) {
         let Self { notes, status, bytes, .. } = self;
-        let status = RowStatus { due: notes.due(now), flags: notes.flag(), ..status };
+        let status = RowStatus { due, flags: notes.flag(), ..status };
         let bytes = value.as_ref().map(Bytes::len).or(bytes).unwrap_or_default();
 
         let change = RowChange::Write { tag, status, value, notes: notes.encode() };

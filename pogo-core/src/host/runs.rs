@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    Cause, Effect, Host, Refusal, Timer, Workload,
+    Cause, Effect, Host, OutboxStatus, Refusal, Timer, Workload,
     eviction::SENDER_TURN,
     row::time_until,
     slot::{Operation, Phase},
@@ -49,7 +49,10 @@ impl Host {
             Input::ChildSetsAlarm { child, number, change, .. } => {
                 self.submit(&child, Operation::Alarm { number, change });
             }
-            Input::ChildBusy { child, number, .. } => self.on_guard_request(&child, number),
+            // An effect begins only once it has its guard.
+            Input::ChildBusy { child, number, .. } if !self.trials.withholds_work(&child) => {
+                self.on_guard_request(&child, number);
+            }
             Input::ChildIdle { child, .. } => self.on_guard_dropped(&child),
             Input::ChildHealth { child, unhealthy, .. } => self.set_health(&child, unhealthy),
             Input::ChildSuspends { child, .. } => {
@@ -74,9 +77,10 @@ impl Host {
         self.time_trial(id);
     }
 
-    pub(super) fn on_workload(&mut self, id: &ChildId, workload: Workload) {
+    pub(super) fn on_workload(&mut self, id: &ChildId, workload: Workload, outbox: OutboxStatus) {
         if let Some(slot) = self.slots.get_mut(id) {
             slot.next_workload = workload;
+            slot.next_outbox = outbox;
         }
     }
 
@@ -87,9 +91,12 @@ impl Host {
         state: Bytes,
         alarm: Option<AlarmChange>,
     ) {
-        let Some(workload) = self.slots.get(id).map(|it| it.next_workload) else { return };
+        let Some(slot) = self.slots.get(id) else { return };
+        let workload = slot.next_workload;
+        let outbox = slot.next_outbox;
+
         self.note_use(id);
-        self.submit(id, Operation::Checkpoint { number, state, alarm, workload });
+        self.submit(id, Operation::Checkpoint { number, state, alarm, workload, outbox });
     }
 
     /// Requests bypass the host, so it infers one from a commit of an entity that is not due.
@@ -115,12 +122,12 @@ impl Host {
         let Some(at) = slot.row.notes.alarm.filter(|_| is_waiting) else { return };
 
         let left = time_until(at, self.now.wall);
-        if left.is_zero() {
+        if !left.is_zero() {
+            self.timers.arm(Timer::Alarm(id.clone()), self.now.mono + left);
+        } else if !self.trials.withholds_work(id) {
             slot.is_ringing = true;
             let due = Output::AlarmDue { child: id.clone(), run: slot.run, number: 0, at };
             self.emit(Effect::Run(due));
-        } else {
-            self.timers.arm(Timer::Alarm(id.clone()), self.now.mono + left);
         }
     }
 
@@ -166,7 +173,9 @@ impl Host {
             kind.schedule.finish(id);
         }
 
-        if !kind.is_gated || is_watched {
+        let needs_comparison = !kind.is_gated || is_watched;
+        self.renew_due_time(id);
+        if needs_comparison {
             self.verify(id);
         }
         self.arm_review(id);
@@ -226,10 +235,12 @@ impl Host {
         self.candidates.remove(slot);
 
         // However the run has ended, it has not killed its process.
-        self.acquit(id);
-        if unsent.iter().any(|it| matches!(it, Operation::Acquit)) {
-            self.submit(id, Operation::Acquit);
+        for operation in unsent {
+            if matches!(operation, Operation::Acquit | Operation::SetRequestStrikes(_)) {
+                self.submit(id, operation);
+            }
         }
+        self.acquit(id);
 
         if has_failed {
             self.emit(Effect::Failed(id.clone(), end.reason.to_string()));

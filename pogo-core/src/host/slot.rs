@@ -5,10 +5,10 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    Cause, Lane, Wake, Workload,
+    Cause, Lane, OutboxStatus, Wake, Workload,
     eviction::Position,
     row::{Pause, Row},
-    trials,
+    trials::{self, Scope},
 };
 use crate::{
     id::{BootId, ChildId, Kind, RunId},
@@ -38,6 +38,7 @@ pub(super) enum Operation {
         state: Bytes,
         alarm: Option<AlarmChange>,
         workload: Workload,
+        outbox: OutboxStatus,
     },
     Alarm {
         number: u64,
@@ -49,12 +50,18 @@ pub(super) enum Operation {
     Hold(Duration),
     /// Stores the number of failed runs, and the latest error.
     SetFailures(u8, Option<Box<str>>),
+    /// Stores the status of the outbox, and the due time that follows from it.
+    SetOutbox(OutboxStatus),
+    /// Moves the row to the backlog with this due time.
+    Defer(WallTime),
     ConfirmPause,
     /// Begins a trial in the process `by`. The run then inherits the checkpoint.
     Strike {
+        scope: Scope,
         by: Option<BootId>,
         inherited: Option<Bytes>,
     },
+    SetRequestStrikes(u8),
     Acquit,
     Quarantine,
     Delete,
@@ -69,7 +76,7 @@ impl Operation {
     const fn hold(&self) -> Option<Duration> {
         match self {
             Self::Hold(time) => Some(*time),
-            Self::Strike { .. } => Some(trials::HOLD),
+            Self::Strike { scope: Scope::Work | Scope::Both, .. } => Some(trials::HOLD),
             Self::Acquit => Some(Duration::ZERO),
             _ => None,
         }
@@ -79,9 +86,10 @@ impl Operation {
     fn applied_to(&self, mut row: Row, now: WallTime) -> Row {
         let notes = &mut row.notes;
         match self {
-            Self::Checkpoint { alarm, workload, .. } => {
+            Self::Checkpoint { alarm, workload, outbox, .. } => {
                 notes.alarm = alarm.map_or(notes.alarm, |it| it.due_time(now));
                 notes.workload = *workload;
+                notes.outbox = *outbox;
                 notes.failures = 0;
                 notes.error = None;
             }
@@ -90,11 +98,13 @@ impl Operation {
                 notes.failures = *count;
                 notes.error.clone_from(error);
             }
+            Self::SetOutbox(outbox) => notes.outbox = *outbox,
             Self::ConfirmPause => notes.pause = Some(Pause::Confirmed),
-            Self::Strike { by, .. } => trials::strike(&mut row, *by),
+            Self::Strike { scope, by, .. } => trials::strike(&mut row, *scope, *by),
+            Self::SetRequestStrikes(count) => notes.request_strikes = *count,
             Self::Acquit => trials::remove_strikes(&mut row),
             Self::Quarantine => trials::quarantine(&mut row, now),
-            Self::Confirm(_) | Self::Hold(_) | Self::Delete => {}
+            Self::Confirm(_) | Self::Hold(_) | Self::Defer(_) | Self::Delete => {}
         }
         row
     }
@@ -113,7 +123,9 @@ pub(super) struct Slot {
     pub(super) phase: Phase,
     pub(super) started: Timestamp,
     pub(super) row: Row,
+    /// What the run has reported about its next checkpoint.
     pub(super) next_workload: Workload,
+    pub(super) next_outbox: OutboxStatus,
     /// Only the first is in a lane. A confirmation beside a write would compare the wrong tag.
     pub(super) operations: VecDeque<Operation>,
     /// When the store first refused the first operation.
@@ -143,6 +155,7 @@ impl Slot {
             started: Timestamp::ZERO,
             row: Row::unloaded(),
             next_workload: Workload::None,
+            next_outbox: OutboxStatus::default(),
             operations: VecDeque::new(),
             refused_since: None,
             is_fenced: false,
@@ -170,13 +183,16 @@ impl Slot {
             Operation::Hold(_) if matches!(expected, Expected::Missing(_)) => Row::tombstone(tag),
             Operation::Confirm(_) | Operation::Hold(_) => (RowChange::Confirm, self.row.clone()),
             Operation::Delete => Row::tombstone(tag),
+            Operation::Defer(due) => self.row.clone().write_due_at(tag, None, Some(*due)),
             Operation::Checkpoint { state, .. } => {
                 operation.applied_to(self.row.clone(), now).write(tag, Some(state.clone()), now)
             }
             Operation::Alarm { .. }
             | Operation::SetFailures(..)
+            | Operation::SetOutbox(_)
             | Operation::ConfirmPause
             | Operation::Strike { .. }
+            | Operation::SetRequestStrikes(_)
             | Operation::Acquit
             | Operation::Quarantine => {
                 operation.applied_to(self.row.clone(), now).write(tag, None, now)

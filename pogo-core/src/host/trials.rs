@@ -2,24 +2,30 @@
 //!
 //! A crash leaves no time to record its cause. A suspect therefore stores a *strike* before it runs, and removes its strikes
 //! once it has survived its pending work. The more strikes a suspect has, the fewer others stand trial beside it.
+//!
+//! Effects and alarms can make a trial long. A suspect that finds no room therefore gets a *partial trial*, in which it only serves
+//! requests and sends messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     time::Duration,
 };
 
 use bytes::Bytes;
 
 use super::{
-    Effect, Host, Refusal, Timer, Workload,
+    Cause, Effect, Host, Refusal, Timer, Workload,
     row::{Row, after},
     runs::HANDLER_GRACE,
     slot::{Operation, Phase},
+    work::Work,
 };
 use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
-    node::Output,
+    node::{Output, StopReason},
+    spec::Shutdown,
     time::WallTime,
 };
 
@@ -33,6 +39,8 @@ const RECHECK: Duration = Duration::from_millis(100);
 
 /// The strikes after which a row is quarantined. The last trial was alone.
 const MAX_STRIKES: u8 = 4;
+/// The request strikes after which a row gets no partial trial. This limits the crashes that those trials add.
+const MAX_REQUEST_STRIKES: u8 = 2;
 /// The first quarantine. Each later one is four times as long.
 const QUARANTINE: Duration = Duration::from_secs(600);
 const LONGEST_QUARANTINE: Duration = Duration::from_secs(24 * 3_600);
@@ -44,10 +52,29 @@ pub(crate) const QUARANTINE_REASON: &str =
 const AWAITS_TRIAL: &str =
     "it was running when its member crashed; the suspects start in turns to find the cause";
 
+/// What a trial tests, and therefore which strikes it stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Alarms and effects.
+    Work,
+    /// Requests and messages. This is a partial trial.
+    Requests,
+    Both,
+}
+
+#[derive(Debug)]
+struct Trial {
+    scope: Scope,
+    weight: usize,
+    /// Whether a partial trial has withheld an alarm or an effect.
+    has_withheld: bool,
+}
+
 /// The trials in progress.
 #[derive(Debug, Default)]
 pub(super) struct Trials {
-    weights: BTreeMap<ChildId, usize>,
+    current: BTreeMap<ChildId, Trial>,
+    /// The sum of their weights.
     total: usize,
     /// This process, once it has joined.
     me: Option<BootId>,
@@ -79,8 +106,9 @@ impl Trials {
         }
     }
 
-    /// Returns `false` if there is no room for a row that has these `strikes` so far.
-    fn begin(&mut self, id: &ChildId, strikes: u8) -> bool {
+    /// Begins a trial, and returns its scope. Returns `None` if the row must wait.
+    fn begin(&mut self, id: &ChildId, row: &Row, is_requested: bool) -> Option<Scope> {
+        let strikes = row.status.strikes;
         let weight = match strikes {
             _ if is_mutated("suspects stand trial together") => 0,
             0 => 0,
@@ -88,26 +116,47 @@ impl Trials {
             2 => CAPACITY / 8,
             _ => CAPACITY,
         };
-        if self.total + weight > CAPACITY {
-            return false;
-        }
+        let may_be_partial = is_requested
+            && strikes < MAX_STRIKES
+            && row.notes.request_strikes < MAX_REQUEST_STRIKES
+            && !is_mutated("suspect gets no partial trial");
+
+        let (scope, weight) = if self.total + weight <= CAPACITY {
+            (if is_requested { Scope::Both } else { Scope::Work }, weight)
+        } else if may_be_partial {
+            (Scope::Requests, 0)
+        } else {
+            return None;
+        };
 
         self.total += weight;
-        self.weights.insert(id.clone(), weight);
-        true
+        self.current.insert(id.clone(), Trial { scope, weight, has_withheld: false });
+        Some(scope)
     }
 
-    fn contains(&self, id: &ChildId) -> bool {
-        self.weights.contains_key(id)
+    /// Returns whether the entity must not begin an alarm or an effect, because its trial is partial.
+    pub(super) fn withholds_work(&mut self, id: &ChildId) -> bool {
+        let Some(trial) = self.current.get_mut(id) else { return false };
+        trial.has_withheld = trial.scope == Scope::Requests;
+        trial.has_withheld
     }
 
-    /// Returns whether the entity was on trial.
-    pub(super) fn end(&mut self, id: &ChildId) -> bool {
-        self.weights.remove(id).inspect(|weight| self.total -= weight).is_some()
+    /// Ends the trial of an entity that has one. Returns whether that has withheld work.
+    pub(super) fn end(&mut self, id: &ChildId) -> Option<bool> {
+        let trial = self.current.remove(id)?;
+        self.total -= trial.weight;
+        Some(trial.has_withheld)
     }
 }
 
-pub(super) fn strike(row: &mut Row, by: Option<BootId>) {
+pub(super) fn strike(row: &mut Row, scope: Scope, by: Option<BootId>) {
+    if scope != Scope::Work {
+        row.notes.request_strikes = row.notes.request_strikes.saturating_add(1);
+    }
+    if scope == Scope::Requests {
+        return;
+    }
+
     // The write creates a row, which must be deleted unless the run stores something.
     if !row.exists() {
         row.notes.workload = Workload::Cleanup;
@@ -122,6 +171,7 @@ pub(super) fn strike(row: &mut Row, by: Option<BootId>) {
 
 pub(super) fn remove_strikes(row: &mut Row) {
     row.status.strikes = 0;
+    row.notes.request_strikes = 0;
     row.notes.struck_by.clear();
 }
 
@@ -129,6 +179,8 @@ pub(super) fn quarantine(row: &mut Row, now: WallTime) {
     let retries = row.status.strikes.saturating_sub(MAX_STRIKES);
     let length = QUARANTINE.saturating_mul(4_u32.saturating_pow(retries.into()));
     row.notes.quarantined_until = Some(after(now, length.min(LONGEST_QUARANTINE)));
+    // The next trial must be alone, even if an operator ends the quarantine.
+    row.notes.request_strikes = MAX_REQUEST_STRIKES;
 }
 
 /// Ends a quarantine. The next run stands trial alone, so a fatal entity crashes only one more member.
@@ -156,12 +208,20 @@ impl Host {
                 self.emit(Effect::Failed(id.clone(), format!("quarantined: {QUARANTINE_REASON}")));
                 self.refuse_and_store(id, Refusal::Quarantined, Operation::Quarantine);
             }
-            _ if self.trials.begin(id, strikes) => {
-                slot.phase = Phase::Striking;
-                self.submit(id, Operation::Strike { by: self.trials.me, inherited });
-            }
-            _ => self.abandon_load(id, Refusal::Waiting(AWAITS_TRIAL.to_owned())),
+            _ => self.begin_trial(id, inherited),
         }
+    }
+
+    fn begin_trial(&mut self, id: &ChildId, inherited: Option<Bytes>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let has_messages = matches!(Work::of(&slot.row.notes), Work::Outbox | Work::MessageRetries);
+        let is_requested = slot.cause != Cause::Due || has_messages;
+
+        let Some(scope) = self.trials.begin(id, &slot.row, is_requested) else {
+            return self.defer(id, Refusal::Waiting(AWAITS_TRIAL.to_owned()));
+        };
+        slot.phase = Phase::Striking;
+        self.submit(id, Operation::Strike { scope, by: self.trials.me, inherited });
     }
 
     /// Starts the run after its strike, unless the store has refused that.
@@ -183,7 +243,7 @@ impl Host {
 
     /// Begins the time that a suspect must survive, because its run is ready.
     pub(super) fn time_trial(&mut self, id: &ChildId) {
-        if self.trials.contains(id) {
+        if self.trials.current.contains_key(id) {
             self.timers.arm(Timer::Trial(id.clone()), self.now.mono + TRIAL);
         }
     }
@@ -199,6 +259,7 @@ impl Host {
 
         if slot.is_ringing || slot.has_guard {
             self.timers.arm(Timer::Trial(id.clone()), self.now.mono + RECHECK);
+            self.retract_request_strike(id);
         } else {
             let run = slot.run;
             self.emit(Effect::Run(Output::AwaitRequests { child: id.clone(), run, number: 0 }));
@@ -206,12 +267,27 @@ impl Host {
         }
     }
 
+    /// Narrows a trial that only waits for its work, so that a later crash is not blamed on the entity's requests.
+    fn retract_request_strike(&mut self, id: &ChildId) {
+        if let Some(trial) = self.trials.current.get_mut(id)
+            && mem::replace(&mut trial.scope, Scope::Work) == Scope::Both
+            && let Some(slot) = self.slots.get(id)
+        {
+            let earlier = slot.row.notes.request_strikes.saturating_sub(1);
+            self.submit(id, Operation::SetRequestStrikes(earlier));
+        }
+    }
+
     /// Removes the strikes of an entity that has survived its trial. Does nothing for any other.
     pub(super) fn acquit(&mut self, id: &ChildId) {
-        if !self.trials.end(id) {
-            return;
-        }
+        let Some(has_withheld) = self.trials.end(id) else { return };
         self.timers.disarm(Timer::Trial(id.clone()));
+
+        // The work is still suspect. It keeps the row due, so a later wake begins a full trial.
+        if has_withheld {
+            self.submit(id, Operation::SetRequestStrikes(0));
+            return self.stop(id, StopReason::Idle, Shutdown::Grace(HANDLER_GRACE));
+        }
 
         if let Some(run) = self.slots.get(id).map(|it| it.run) {
             self.emit(Effect::Run(Output::ResumeRequests { child: id.clone(), run }));

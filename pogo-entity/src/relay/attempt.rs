@@ -38,6 +38,27 @@ pub(super) fn batch_end(Route { channel, .. }: &Route) -> u64 {
     channel.settled() + channel.items().len().min(BATCH_MESSAGES) as u64
 }
 
+/// Returns the backoff after `attempts` in this run. It is at least the time for which the route `failed_before` this run.
+pub(super) fn retry_delay(
+    route: &Route,
+    attempts: u32,
+    failed_before: Duration,
+) -> Option<Duration> {
+    // The handler of a parked result has failed before.
+    let failures = attempts.saturating_add(route.to.is_parked().into());
+    let factor = 2_u32.saturating_pow(failures.checked_sub(1)?);
+    // The host has already waited for the first attempt of this run.
+    let least = if attempts == 0 { Duration::ZERO } else { failed_before };
+
+    let delay = match route.to {
+        Target::Entity { .. } => {
+            (FIRST_MESSAGE_RETRY * factor).max(least).min(LONGEST_MESSAGE_RETRY)
+        }
+        Target::Effect(_) => (FIRST_EFFECT_RETRY * factor).max(least),
+    };
+    Some(backoff(delay, (route.channel.id(), attempts)))
+}
+
 pub(super) struct Attempt {
     pub(super) child: EntityChild,
     pub(super) kind: Arc<dyn Kind>,
@@ -46,7 +67,8 @@ pub(super) struct Attempt {
     pub(super) generation: Option<Generation>,
     /// The messages before this position are [suspects](Message::is_suspect).
     pub(super) suspect_until: u64,
-    pub(super) earlier_attempts: u32,
+    /// The backoff before a retry.
+    pub(super) delay: Option<Duration>,
     /// See [`Batch::is_last_attempt`].
     pub(super) is_last: bool,
 }
@@ -66,7 +88,7 @@ impl Attempt {
 
     /// `is_unanswered` is true while the receiver may have the messages, and has not responded.
     async fn complete(&self, is_unanswered: &mut bool) -> Report {
-        if let Some(delay) = self.delay() {
+        if let Some(delay) = self.delay {
             sleep(delay).await;
         }
         let mut report = Report::of(&self.route);
@@ -87,17 +109,6 @@ impl Attempt {
             report.failure = Some(Failure::temporary(Cause::Unavailable, reason));
         }
         report
-    }
-
-    fn delay(&self) -> Option<Duration> {
-        // The handler of a parked result has failed before.
-        let failures = self.earlier_attempts.saturating_add(self.route.to.is_parked().into());
-        let factor = 2_u32.saturating_pow(failures.checked_sub(1)?);
-        let delay = match self.route.to {
-            Target::Entity { .. } => (FIRST_MESSAGE_RETRY * factor).min(LONGEST_MESSAGE_RETRY),
-            Target::Effect(_) => FIRST_EFFECT_RETRY * factor,
-        };
-        Some(backoff(delay, (self.route.channel.id(), self.earlier_attempts)))
     }
 
     async fn deliver(
@@ -137,7 +148,7 @@ impl Attempt {
     /// Returns whether the receiver may have stopped during this attempt's delay. Its next run has another generation.
     fn may_have_been_evicted(&self, to: &ReceiverSettings) -> bool {
         let is_row = |member| sharding::placed_child(&member, &to.spec.id) != to.spec.id;
-        self.earlier_attempts > 0 && self.child.supervisor().is_ok_and(is_row)
+        self.delay.is_some() && self.child.supervisor().is_ok_and(is_row)
     }
 
     async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Box<RawValue>, CallError> {

@@ -4,6 +4,7 @@
 
 mod attempt;
 mod moves;
+mod status;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,10 +14,14 @@ use std::{
 };
 
 use futures_util::future::AbortHandle;
-use pogo_core::runtime::{BusyGuard, entity_metrics::HandlerIndex};
+use pogo_core::runtime::{
+    BusyGuard,
+    entity_metrics::HandlerIndex,
+    internal::sharding::{self, OutboxRetry, OutboxStatus},
+};
 use tokio::{sync::Notify, time::Instant};
 
-use self::attempt::{Attempt, batch_end};
+use self::attempt::{Attempt, batch_end, retry_delay};
 use crate::{
     error::Failure,
     json::Raw,
@@ -107,7 +112,11 @@ impl Reports {
 struct Progress {
     step: Step,
     since: Instant,
+    /// How long the channel had been failing in earlier runs. No retry comes sooner than that, up to the longest backoff.
+    failed_before: Duration,
     attempts: u32,
+    /// The latest attempt, if the entity may leave the memory until then.
+    retry: Option<OutboxRetry>,
     handler_failures: u32,
     /// The attempt whose report the loop has not handled yet.
     in_flight: Option<AbortHandle>,
@@ -138,7 +147,9 @@ impl Progress {
         Self {
             step,
             since: Instant::now(),
+            failed_before: Duration::ZERO,
             attempts: 0,
+            retry: None,
             handler_failures: 0,
             in_flight: None,
             cancellations: 0,
@@ -151,6 +162,8 @@ impl Progress {
     /// Ends the attempt in flight, which has an outdated copy of the channel. The next one begins without a delay.
     fn interrupt(&mut self) {
         self.attempts = 0;
+        self.failed_before = Duration::ZERO;
+        self.retry = None;
         if let Some(attempt) = &self.in_flight {
             attempt.abort();
         }
@@ -163,11 +176,14 @@ pub(crate) struct Relay {
     pub(crate) reports: Arc<Reports>,
     channels: BTreeMap<UniqueId, Progress>,
     has_dispatched: bool,
+    /// What the host knows about the outbox.
+    reported: OutboxStatus,
 }
 
 impl Relay {
     pub(crate) fn new(kind: Arc<dyn Kind>, child: EntityChild) -> Self {
         Self {
+            reported: sharding::first_outbox(&child),
             child,
             kind,
             reports: Arc::default(),
@@ -183,20 +199,13 @@ impl Relay {
         let mut earlier = mem::take(&mut self.channels);
         let drafted: BTreeMap<_, _> =
             draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
-        let mut free_places = self.kind.settings().effect_concurrency;
-        // The routes are in the order of their creation.
-        for route in stored.routes() {
-            if route.to.runs_effect() {
-                let Some(left) = free_places.checked_sub(1) else { continue };
-                free_places = left;
-            }
+        for route in stored.active_routes(self.kind.settings().effect_concurrency) {
             let id = route.channel.id();
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {
                 Some(it) if it.in_flight.is_some() || it.step == step => it,
                 Some(it) => Progress::new(step, it.generation, it.suspect_until),
-                // The previous run may have crashed together with the receiver.
-                None if is_inherited => Progress::new(step, None, batch_end(route)),
+                None if is_inherited => self.inherit(route),
                 None => Progress::new(step, None, 0),
             };
             let cancellations = route.cancellations();
@@ -216,6 +225,19 @@ impl Relay {
         }
     }
 
+    /// Returns the progress of a channel that an earlier run has stored.
+    fn inherit(&self, route: &Route) -> Progress {
+        // The previous run may have crashed together with the receiver.
+        let mut progress = Progress::new(Step::of(route), None, batch_end(route));
+
+        progress.failed_before = self.inherited_failure_time();
+        progress.since =
+            progress.since.checked_sub(progress.failed_before).unwrap_or(progress.since);
+        progress.retry = self.reported.retry;
+        progress.cancellations = route.cancellations();
+        progress
+    }
+
     pub(crate) fn has_channels(&self) -> bool {
         !self.channels.is_empty()
     }
@@ -226,13 +248,18 @@ impl Relay {
     }
 
     fn start(&self, route: &Route, progress: &mut Progress) {
+        let delay = retry_delay(route, progress.attempts, progress.failed_before);
+        if let Some(delay) = delay.filter(|_| progress.attempts > 0) {
+            progress.retry = progress.retry_after(delay, route, self.child.now().into());
+        }
+
         let attempt = Attempt {
             child: self.child.clone(),
             kind: Arc::clone(&self.kind),
             route: route.clone(),
             generation: progress.generation,
             suspect_until: progress.suspect_until,
-            earlier_attempts: progress.attempts,
+            delay,
             is_last: progress.handler_failures >= HANDLER_ATTEMPTS - 1,
         };
         progress.attempts = progress.attempts.saturating_add(1);

@@ -41,6 +41,7 @@ use super::{
     subtasks::Subtasks,
 };
 use crate::{
+    host::OutboxStatus,
     id::MemberName,
     invisible::Escaped,
     node::{AlarmChange, ExitReason, RunEnd, StartChild, StateUsage, StopReason},
@@ -121,6 +122,8 @@ pub(super) struct Rare {
     pub(super) closures: Closures,
     /// The runtime of an isolated run, until the child's future has ended.
     pub(super) own_runtime: Option<Handle>,
+    /// The outbox in the row from which a sharded entity was started.
+    pub(super) outbox: Option<Box<OutboxStatus>>,
     /// The grace period, if it has changed since the start.
     shutdown: Option<Shutdown>,
 }

@@ -9,7 +9,7 @@ use super::{
     run::Run,
 };
 use crate::{
-    host::{HostInput, is_hosted},
+    host::{HostInput, OutboxStatus, is_hosted},
     id::{ChildId, Kind},
     node::AllowList,
     runtime::messages::notice::HostNotice,
@@ -84,7 +84,20 @@ pub(in crate::runtime) fn shard_spec(
     Ok(spec.shutdown(template.shutdown).exclusivity(Exclusivity::Available))
 }
 
+impl Run {
+    pub(in crate::runtime) fn inherit_outbox(&self, outbox: OutboxStatus) {
+        if outbox != OutboxStatus::default() {
+            self.control().rare().outbox = Some(Box::new(outbox));
+        }
+    }
+}
+
 impl<S> ChildContext<S> {
+    pub(in crate::runtime) fn take_inherited_outbox(&self) -> Option<Box<OutboxStatus>> {
+        let mut control = self.run.control();
+        if control.has_rare() { control.rare().outbox.take() } else { None }
+    }
+
     /// Sends an input about this entity to the host. Does nothing if the entity is a child.
     pub(in crate::runtime) fn notify_host(&self, input: impl FnOnce(ChildId) -> HostInput) {
         if is_hosted(self.run()) {

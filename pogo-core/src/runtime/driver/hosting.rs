@@ -144,8 +144,10 @@ impl Hosting {
                 self.send(HostNotice::Node(Input::ChildHealth { child, run, unhealthy }));
             }
             Effect::Node(input) => self.send(HostNotice::Node(input)),
-            Effect::Start(start, alarm) => {
-                runs.add(self.member.clone(), start, None).inherit_alarm(alarm);
+            Effect::Start(start, alarm, outbox) => {
+                let run = runs.add(self.member.clone(), start, None);
+                run.inherit_alarm(alarm);
+                run.inherit_outbox(outbox);
             }
             Effect::Run(output) => {
                 if let Output::StopChild { run, .. } = &output

@@ -10,10 +10,6 @@ use std::{
 
 use serde_json::value::RawValue;
 
-pub use crate::{
-    host::Workload,
-    runtime::operations::rows::{census::RowProblems, listing::RowListing},
-};
 use crate::{
     host::{self, HostInput},
     id::{ChildId, Kind, MemberName},
@@ -28,6 +24,10 @@ use crate::{
         simulation::child_runner::{ChildKinds, ChildRunner},
     },
     spec::ChildSpec,
+};
+pub use crate::{
+    host::{OutboxRetry, OutboxStatus, Workload},
+    runtime::operations::rows::{census::RowProblems, listing::RowListing},
 };
 
 /// Sets whether a kind is sharded.
@@ -80,8 +80,18 @@ pub async fn first_alarm<S>(entity: &ChildContext<S>) -> Result<Option<SystemTim
 }
 
 /// Describes the entity's next checkpoint to its host, if it has one.
-pub fn report_workload<S>(entity: &ChildContext<S>, workload: Workload) {
-    entity.notify_host(|id| HostInput::Workload(id, workload));
+pub fn report_workload<S>(entity: &ChildContext<S>, workload: Workload, outbox: OutboxStatus) {
+    entity.notify_host(|id| HostInput::Workload(id, workload, outbox));
+}
+
+/// Describes the outbox in the entity's latest checkpoint to its host, if it has one.
+pub fn report_outbox<S>(entity: &ChildContext<S>, outbox: OutboxStatus) {
+    entity.notify_host(|id| HostInput::Outbox(id, outbox));
+}
+
+/// Returns what the previous run has reported about the outbox of an entity that is starting. Call this once.
+pub fn first_outbox<S>(entity: &ChildContext<S>) -> OutboxStatus {
+    entity.take_inherited_outbox().map_or_else(OutboxStatus::default, |outbox| *outbox)
 }
 
 /// Notifies the entity's host, if it has one, that a member has begun or renewed a watch.

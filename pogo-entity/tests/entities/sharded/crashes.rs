@@ -90,6 +90,16 @@ impl Job {
         cx.send(receiver.overflow());
     }
 
+    fn pay(&mut self, cx: &mut Context<Self>) {
+        self.add();
+        cx.effect(Self::charge, ());
+    }
+
+    async fn charge(_: &Arc<Bug>, (): (), _: EffectId) -> std::io::Result<()> {
+        work(SECOND * 20).await;
+        Ok(())
+    }
+
     fn export(&mut self, cx: &mut Context<Self>) {
         self.add();
         cx.effect(Self::convert, ());
@@ -110,14 +120,17 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Creates idle entities, and starts the alarms of the bystanders.
-    fn with(idle: usize) -> Self {
+    fn empty() -> Self {
         let bug = Arc::<Bug>::default();
         let shared = Arc::clone(&bug);
         let kinds = move || ChildKinds::default().kind(Job::kind(Arc::clone(&shared)));
         let sim = homes::with_rows(|| homes::cluster(BackendKind::Store, 4, kinds));
-        let mut cluster = Self { sim, bug };
+        Self { sim, bug }
+    }
 
+    /// Creates idle entities, and starts the alarms of the bystanders.
+    fn with(idle: usize) -> Self {
+        let mut cluster = Self::empty();
         for first in (0..idle).step_by(500) {
             let writes = (first..first + 500).map(|it| cluster.job(it).add().into_future());
             let results = cluster.sim.block_on(join_all(writes)).unwrap();
@@ -132,6 +145,19 @@ impl Cluster {
     fn job(&self, name: impl std::fmt::Display) -> JobRef {
         let members = self.sim.members();
         Job::named(&self.sim.supervisor(members[0].as_str()).unwrap(), name).unwrap()
+    }
+
+    /// Starts slow effects in more entities than can stand trial at once, all in the shard of the fatal one. Returns their names.
+    fn start_payers(&mut self) -> Vec<String> {
+        let member = self.sim.supervisor("m0").unwrap();
+        let shard_of = |name: &str| sharding::placed_child(&member, self.job(name).id());
+        let names = (0..).map(|number| format!("payer-{number}"));
+        let payers: Vec<_> =
+            names.filter(|name| shard_of(name) == shard_of(FATAL)).take(80).collect();
+
+        let writes = payers.iter().map(|name| self.job(name).pay().into_future());
+        assert!(self.sim.block_on(join_all(writes)).unwrap().iter().all(Result::is_ok));
+        payers
     }
 
     fn fatal_id(&self) -> ChildId {
@@ -287,6 +313,45 @@ fn unrelated_crashes_quarantine_and_delay_no_entity() {
     cluster.bystander_counts();
     assert!(cluster.sim.now() < deadline);
     assert_eq!(counts(&mut cluster.sim).quarantined, 0);
+}
+
+#[test]
+fn suspects_with_slow_effects_delay_no_read() {
+    let mut cluster = Cluster::empty();
+    let payers = cluster.start_payers();
+
+    for _ in 0..3 {
+        let holder = cluster.sim.holders("job/fatal").unwrap().remove(0).to_string();
+        cluster.sim.crash(&holder).unwrap();
+        cluster.run_for(cluster.sim.detection() + SECOND * 3);
+
+        // These reads must not count against the suspects in the next round.
+        let deadline = cluster.sim.now() + SECOND * 3;
+        let reads = payers.iter().map(|name| cluster.job(name).count().into_future());
+        assert!(cluster.sim.block_on(join_all(reads)).unwrap().iter().all(|it| *it == Ok(1)));
+        assert!(cluster.sim.now() < deadline);
+        cluster.run_for(SECOND * 3);
+    }
+    assert!(counts(&mut cluster.sim).overdue > 0);
+
+    cluster.run_for(MINUTE * 6);
+    let counts = counts(&mut cluster.sim);
+    assert_eq!((counts.overdue, counts.quarantined), (0, 0));
+}
+
+#[test]
+fn partial_trials_of_a_fatal_entity_stay_within_the_limit_of_crashes() {
+    let mut cluster = Cluster::empty();
+    cluster.start_payers();
+
+    for _ in 0..200 {
+        cluster.sim.spawn(cluster.job(FATAL).overflow().into_future());
+        cluster.run_for(SECOND * 3);
+    }
+
+    assert!(cluster.crashes() <= MAX_CRASHES, "{} crashes", cluster.crashes());
+    assert!(matches!(cluster.status(), Status::Quarantined { .. }), "{:?}", cluster.status());
+    assert_eq!(counts(&mut cluster.sim).quarantined, 1);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod moves;
 mod operations;
 mod rollouts;
 mod start_up;
+mod stuck_senders;
 
 use std::{
     sync::{

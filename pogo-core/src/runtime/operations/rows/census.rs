@@ -34,7 +34,7 @@ pub struct ShardedKind {
     pub paused: u64,
     /// The retained states.
     pub forks: u64,
-    /// The entities whose alarm is more than a minute late.
+    /// The entities whose alarm or retry is more than a minute late, or whose outbox waits behind those of other entities.
     pub overdue: u64,
     /// Whether a restore keeps all entities from running.
     pub is_closed: bool,

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{forks::ForkRow, mismatch, workload_of};
+use super::{forks::ForkRow, mismatch, outbox_of, workload_of};
 use crate::{
     host::{row::Row, trials::lift_quarantine},
     id::ChildId,
@@ -50,6 +50,7 @@ impl Draft {
 
     /// Lets the entity run at once. Its run then stores the alarm that its checkpoint needs.
     pub(super) fn wake(&mut self) {
+        self.row.notes.outbox.retry = None;
         if self.checkpoint.is_some() || self.value.is_some() {
             let alarm = &mut self.row.notes.alarm;
             *alarm = Some(alarm.map_or(self.now, |at| at.min(self.now)));
@@ -67,6 +68,7 @@ impl Draft {
 
     pub(super) fn replace(&mut self, checkpoint: Bytes) {
         self.row.notes.workload = workload_of(&checkpoint);
+        self.row.notes.outbox = outbox_of(&checkpoint);
         self.value = Some(checkpoint);
         self.retry();
     }

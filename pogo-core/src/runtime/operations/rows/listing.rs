@@ -8,7 +8,7 @@ use super::PAGE_ROWS;
 use crate::{
     host::{
         Workload,
-        row::{FAILING, Notes, PAUSED, Pause, QUARANTINED, time_until},
+        row::{AT_ONCE, FAILING, Notes, PAUSED, Pause, QUARANTINED, time_until},
         trials::QUARANTINE_REASON,
     },
     id::{ChildId, Generation, Kind},
@@ -41,6 +41,7 @@ fn describe(
     id: ChildId,
     kind: &Kind,
     notes: Notes,
+    due: Option<WallTime>,
     shard: Option<&ChildInfo>,
     now: WallTime,
 ) -> ChildInfo {
@@ -62,8 +63,14 @@ fn describe(
         None => Status::Idle,
     };
 
-    let is_overdue =
-        matches!(status, Status::Starting | Status::Idle) && lateness > Some(ALARM_OVERDUE);
+    let is_late = |due| due > AT_ONCE && time_until(now, due) > ALARM_OVERDUE;
+    let is_runnable = matches!(status, Status::Starting | Status::Running | Status::Idle);
+    let work = if notes.workload == Workload::Outbox {
+        due.is_some_and(is_late).then_some("outbox")
+    } else {
+        (lateness > Some(ALARM_OVERDUE)).then_some("alarm")
+    };
+
     ChildInfo {
         id,
         kind: kind.clone(),
@@ -77,7 +84,7 @@ fn describe(
         outdated: false,
         labels: Labels::default(),
         finding: None,
-        unhealthy: is_overdue.then(|| "its alarm is overdue".to_owned()),
+        unhealthy: work.filter(|_| is_runnable).map(|work| format!("its {work} is overdue")),
         waits_for: None,
     }
 }
@@ -109,7 +116,8 @@ impl<B> Supervisor<B> {
         // These describe the shard, and a row has neither.
         explanation.reports.clear();
         explanation.history.clear();
-        explanation.child = describe(id.clone(), &shard.kind, notes, Some(&explanation.child), now);
+        explanation.child =
+            describe(id.clone(), &shard.kind, notes, row.status.due, Some(&explanation.child), now);
         Ok(Some(explanation))
     }
 
@@ -146,7 +154,7 @@ impl<B> Supervisor<B> {
             let notes = Notes::read(head.status, &contents.notes);
             if !is_vacant(head.status, &notes) {
                 let shard = self.homes().shard_of(&head.id).and_then(|it| shards.get(&it.id));
-                entities.push(describe(head.id, &kind, notes, shard, now));
+                entities.push(describe(head.id, &kind, notes, head.status.due, shard, now));
             }
         }
         Ok((last, entities))

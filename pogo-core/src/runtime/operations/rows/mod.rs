@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::snapshot::{SnapshotError, unavailable};
 use crate::{
-    host::Workload,
+    host::{OutboxStatus, Workload},
     id::{ChildId, Kind},
     membership::{
         MembershipRequest,
@@ -58,6 +58,28 @@ pub(super) fn workload_of(checkpoint: &[u8]) -> Workload {
         Ok(Fields { state: false, inbox: false, .. }) => Workload::Cleanup,
         Ok(_) | Err(_) => Workload::None,
     }
+}
+
+/// Returns the status of the outbox in a checkpoint that has not run yet.
+pub(super) fn outbox_of(checkpoint: &[u8]) -> OutboxStatus {
+    #[derive(Deserialize)]
+    struct Fields {
+        outbox: Vec<Route>,
+    }
+
+    #[derive(Deserialize)]
+    struct Route {
+        to: Target,
+    }
+
+    #[derive(Deserialize)]
+    struct Target {
+        effect: Option<IgnoredAny>,
+    }
+
+    let has_only_effects = serde_json::from_slice(checkpoint)
+        .is_ok_and(|Fields { outbox }| outbox.iter().all(|route| route.to.effect.is_some()));
+    OutboxStatus { has_only_effects, retry: None }
 }
 
 impl<B> Supervisor<B> {

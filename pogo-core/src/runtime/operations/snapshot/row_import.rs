@@ -17,7 +17,7 @@ use crate::{
     node::features::snapshot::{NewState, SavedRow, pending_effects},
     runtime::{
         handle::supervisor::Supervisor,
-        operations::rows::{PAGE_ROWS, mismatch, workload_of},
+        operations::rows::{PAGE_ROWS, mismatch, outbox_of, workload_of},
     },
     shard,
 };
@@ -170,6 +170,7 @@ impl Import<'_> {
         let notes = Notes {
             alarm: saved.alarm,
             workload: workload_of(&saved.checkpoint),
+            outbox: outbox_of(&saved.checkpoint),
             pause: (saved.is_paused || self.pauses(saved)).then_some(Pause::Confirmed),
             ..Notes::default()
         };
