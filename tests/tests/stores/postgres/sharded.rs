@@ -223,3 +223,25 @@ async fn no_table_has_a_state_after_its_deletion_or_the_retirement_of_its_kind()
     );
     operator.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_refuses_a_row_beyond_the_limit_of_a_checkpoint() {
+    const LIMIT: usize = 1 << 20;
+    let server = PostgresServer::start().await;
+    let source = bank(&server, "source", "a").await;
+    let target = bank(&server, "target", "a").await;
+    Card::named(&source, 0).unwrap().add(1).within(WITHIN).await.unwrap();
+
+    let restore_with_size = async |bytes: usize| {
+        let padding = format!("convert_to(repeat(' ', {bytes}), 'UTF8')");
+        server.sql(&format!("UPDATE pogo.entity_rows SET value = substr(value || {padding}, 1, {bytes})")).await;
+        let file = SnapshotFile::open(Cursor::new(source.save_snapshot().await.unwrap().to_bytes()));
+        target.restore_snapshot_file(file.unwrap(), RestoreOptions::default(), |_| ()).await
+    };
+
+    let error = restore_with_size(LIMIT + 1).await.unwrap_err().to_string();
+    assert!(error.contains("\"card/0\": its checkpoint has 1048577 bytes"), "{error}");
+    assert_eq!(target.unfinished_restore().await.unwrap(), None);
+
+    assert_eq!(restore_with_size(LIMIT).await.unwrap().restored, 1);
+}

@@ -51,13 +51,21 @@ pub(crate) struct SavedRow {
 }
 
 impl SavedRow {
+    /// A chunk ends with the row with which it reaches this size. That is part of the file format.
+    pub(crate) const CHUNK_BYTES: usize = 128 << 10;
+
     /// Decodes a chunk. Each row comes with its position in it.
     pub(crate) fn split(chunk: &[u8]) -> Result<Vec<(Self, Range<usize>)>, SnapshotFormatError> {
         let mut rows = Vec::new();
         let mut rest = chunk;
 
         while !rest.is_empty() {
+            // A decoded row takes many times its encoded size, so their number needs a bound.
             let start = chunk.len() - rest.len();
+            if start >= Self::CHUNK_BYTES {
+                return Err(SnapshotFormatError::Damaged);
+            }
+
             let (row, after) =
                 postcard::take_from_bytes(rest).or(Err(SnapshotFormatError::Damaged))?;
             rest = after;
@@ -105,5 +113,19 @@ impl SavedRow {
         let alarm = history::Alarm { at: self.alarm, changed };
         let state = history::first_checkpoint(kind, life, self.checkpoint.clone(), alarm)?;
         Some(SavedChild { id: self.id.clone(), spec, state: Some(state) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunk_ends_with_the_row_that_fills_it() {
+        const TINY_ROW: &[u8] = b"\x01z\0\0\0";
+        let most = SavedRow::CHUNK_BYTES.div_ceil(TINY_ROW.len());
+
+        assert_eq!(SavedRow::split(&TINY_ROW.repeat(most)).unwrap().len(), most);
+        assert_eq!(SavedRow::split(&TINY_ROW.repeat(most + 1)), Err(SnapshotFormatError::Damaged));
     }
 }

@@ -97,6 +97,9 @@ impl<R: Read + Seek> SnapshotFile<R> {
     /// Returns the error of a failed read. If the file is damaged or has another format, the error has the kind
     /// [`InvalidData`](io::ErrorKind::InvalidData) and contains a [`SnapshotFormatError`].
     pub fn open(mut source: R) -> io::Result<Self> {
+        // The index takes more memory than the items in the file, so nothing is decoded before the checksum is verified.
+        Decoder::begin(&mut source)?.finish()?;
+
         let mut decoder = Decoder::begin(&mut source)?;
         let (homes, chunks) =
             if decoder.has_rows { decoder.item()?.0 } else { (Vec::new(), 0_usize) };
@@ -124,7 +127,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
         let alarms = alarms.into_iter().collect();
         let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
         let coverage = if decoder.is_at_end() { Coverage::Whole } else { decoder.item()?.0 };
-        // Damage is reported first, because it also makes records unreadable.
+        // The file may have changed since the first pass.
         decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
@@ -206,6 +209,18 @@ impl<R> fmt::Debug for SnapshotFile<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_file_is_refused_before_its_items_are_decoded() {
+        // Without the checksum's pass, the reader would stop at the invalid first item.
+        let bytes = [b"pogo snapshot 1\n\x07".as_slice(), &vec![0; 1 << 20]].concat();
+        let mut source = io::Cursor::new(&bytes);
+
+        let error = SnapshotFile::open(&mut source).unwrap_err();
+
+        assert_eq!(error.to_string(), SnapshotFormatError::Damaged.to_string());
+        assert_eq!(source.position(), bytes.len() as u64);
+    }
 
     #[test]
     fn file_keeps_the_auto_traits_of_0_6_0() {

@@ -17,6 +17,7 @@ pub(in crate::runtime) mod restore;
 mod revival;
 mod row_dump;
 mod row_import;
+mod row_sizes;
 mod row_targets;
 pub(in crate::runtime) mod scan;
 mod seal;

@@ -19,8 +19,6 @@ use crate::{
     time::WallTime,
 };
 
-/// A chunk ends with the row with which it reaches this size.
-const CHUNK_BYTES: usize = 128 << 10;
 /// Chunks stay in memory up to this total size.
 const SPOOL_ABOVE: usize = 1 << 20;
 
@@ -71,7 +69,7 @@ impl DumpedRows {
             *count += 1;
             self.open.extend(encode(&row));
 
-            if self.open.len() >= CHUNK_BYTES {
+            if self.open.len() >= SavedRow::CHUNK_BYTES {
                 self.close_chunk().await?;
             }
         }

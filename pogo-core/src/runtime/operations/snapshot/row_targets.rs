@@ -92,6 +92,7 @@ impl RowTargets {
             is_bulk: outline.coverage != Coverage::Selection && !options.overwrite,
         };
         targets.check_kinds()?;
+        targets.check_sizes(source).await?;
         targets.check_empty(member).await?;
 
         children.extend(targets.rows_as_children(member, &outline.homes, source).await?);
