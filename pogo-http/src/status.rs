@@ -11,6 +11,7 @@ use pogo_core::{
         ModeChange, ShardedKind,
         internal::{self, ListConflict, RolloutProblem},
     },
+    shell::Advice,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,6 +24,7 @@ use crate::{
     restore_status::RestoreStatus,
     routes::services::Services,
     sharded_status::{ShardedStatus, take_shards},
+    text::printable_name,
 };
 
 /// The status name that is shown for a child that reports itself unhealthy.
@@ -100,7 +102,8 @@ impl Problem {
     }
 
     pub(super) fn of_fork(id: &ChildId) -> Self {
-        let reason = format!("a replaced or conflicting state is retained: see `pogo state {id}`");
+        let state = Advice::new("state").operand(printable_name(id.as_str()));
+        let reason = format!("a replaced or conflicting state is retained: see `{state}`");
         Self { child: Some(id.to_string()), member: None, status: "forked".to_owned(), reason }
     }
 

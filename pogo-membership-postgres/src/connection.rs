@@ -8,6 +8,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
     membership::{Durability, MembershipError},
+    shell::Advice,
     store::log_store::{Caller, StoreError, session_id},
 };
 use tokio::time::timeout;
@@ -175,9 +176,10 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
 
     // A restore may be about to begin, and would conflict with new tables.
     if store.has_attached.load(Ordering::Relaxed) {
+        let command = Advice::new("schema").option("--schema", schema).flag("--no-epoch");
         return Err(unusable(format!(
             "Pogo's schema `{schema}` has disappeared: restore it. To continue without its data, run the SQL that \
-             `pogo schema --schema {schema} --no-epoch` prints, and then set the epoch with `pogo epoch`"
+             `{command}` prints, and then set the epoch with `pogo epoch`"
         )));
     }
     if !config.is_new_store {

@@ -114,10 +114,11 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
         // insufficient_privilege
         "42501" if error.parsed_severity() != Some(Severity::Fatal) => {
             let user = config.user();
+            let role = format!("\"{}\"", user.replace('"', "\"\""));
             let reason = format!(
-                "user {user:?} lacks a privilege ({message}): run `GRANT USAGE ON SCHEMA {schema} TO {user:?}; \
-                 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {user:?}; \
-                 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {schema} TO {user:?}`"
+                "user {user:?} lacks a privilege ({message}): run `GRANT USAGE ON SCHEMA {schema} TO {role}; \
+                 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role}; \
+                 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {schema} TO {role}`"
             );
             StoreError::denied(NAME, reason)
         }

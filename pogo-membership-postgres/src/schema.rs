@@ -4,7 +4,7 @@
 
 use std::{fmt, str::FromStr};
 
-use pogo_core::{backend::BackendError, id::ClusterName};
+use pogo_core::{backend::BackendError, id::ClusterName, shell::Advice};
 
 use crate::{DEFAULT_CLUSTER, LOG, NAME};
 
@@ -124,9 +124,8 @@ impl Schema {
 
     /// Returns the instruction for creating or upgrading the schema.
     pub(crate) fn remedy(&self, cluster: &ClusterName) -> String {
-        format!(
-            "have the database's owner run the SQL that `pogo schema --schema {self} --cluster {cluster}` prints"
-        )
+        let command = Advice::new("schema").option("--schema", self).option("--cluster", cluster);
+        format!("have the database's owner run the SQL that `{command}` prints")
     }
 
     /// Logs what an upgrade from the version `installed` would add, if anything.

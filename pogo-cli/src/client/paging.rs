@@ -8,6 +8,7 @@ use std::{
 use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
 use pogo::{ChildId, ChildInfo};
+use pogo_core::shell::ShellWord;
 
 use super::{api::Client, outcome::ClientError};
 use crate::text::{exact_name, printable_name, segment};
@@ -97,10 +98,11 @@ impl Page {
     pub(super) fn report_cut(&self) {
         let Some(last) = self.children.last().filter(|_| self.is_cut) else { return };
         let count = self.children.len();
-        let quoted = printable_name(last.id.as_str()).replace('\'', r"'\''");
+        let id = printable_name(last.id.as_str());
         drop(writeln!(
             io::stderr(),
-            "pogo: more children follow these {count}: continue with --after='{quoted}'"
+            "pogo: more children follow these {count}: continue with --after={}",
+            ShellWord(&id)
         ));
     }
 }

@@ -1,6 +1,7 @@
 //! Describes the result of `pogo snapshot restore`, and what the operator must do next.
 
 use pogo::{ChildId, RestoreReport};
+use pogo_core::shell::Advice;
 
 use super::table::printable;
 use crate::text::printable_name;
@@ -81,21 +82,54 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
 fn remedies(report: &RestoreReport) -> Vec<String> {
     let mut lines = Vec::new();
     for name in &report.forgotten {
+        let name = printable_name(name.as_str());
+        let uncordon = Advice::new("uncordon").operand(&name);
         lines.push(format!(
-            "the snapshot forgets the member {name}: to use that name again, run `pogo uncordon {name}`\n"
+            "the snapshot forgets the member {name}: to use that name again, run `{uncordon}`\n"
         ));
     }
 
     for (id, fork) in &report.forks {
-        let id = printable_name(id.as_str());
-        let fork = printable(fork);
-        lines.push(format!(
-            "to bring back the saved state and messages: pogo state {id} --choose {fork}\n"
-        ));
+        let state = Advice::new("state").operand(printable_name(id.as_str()));
+        let choose = state.option("--choose", printable(fork));
+        lines.push(format!("to bring back the saved state and messages: {choose}\n"));
     }
 
     for id in report.paused.iter().filter(|id| report.forks.contains_key(*id)) {
-        lines.push(format!("after all choices: pogo resume {}\n", printable_name(id.as_str())));
+        let resume = Advice::new("resume").operand(printable_name(id.as_str()));
+        lines.push(format!("after all choices: {resume}\n"));
     }
     lines
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::text::exact_name;
+
+    /// Returns the arguments that a shell passes to `pogo` for the command at the end of `line`.
+    fn arguments(line: &str) -> Vec<String> {
+        let command = line[line.find("pogo ").unwrap()..].trim_end();
+        let command = if line.contains("run `") { &command[..command.len() - 1] } else { command };
+
+        let script = format!("pogo() {{ printf '%s\\n' \"$@\"; }}; {command}");
+        let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().lines().map(exact_name).collect()
+    }
+
+    #[test]
+    fn shell_reads_each_advised_name_as_one_argument() {
+        for name in ["a$(echo b)", "a`echo b`", "a'; echo 'b", r"a\'\\", "a b ", "a\u{202e}*"] {
+            let mut report = RestoreReport::default();
+            report.forgotten.push(name.parse().unwrap());
+            report.forks.insert(name.parse().unwrap(), "1f".to_owned());
+            report.paused.push(name.parse().unwrap());
+
+            let commands: Vec<_> = remedies(&report).iter().map(|line| arguments(line)).collect();
+            let choose = vec!["state", name, "--choose", "1f"];
+            assert_eq!(commands, [vec!["uncordon", name], choose, vec!["resume", name]]);
+        }
+    }
 }

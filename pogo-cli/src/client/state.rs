@@ -12,6 +12,7 @@ use bytes::Bytes;
 use humantime::format_rfc3339_seconds;
 use hyper::Method;
 use pogo::{ChildState, StateChoice, StateVersion, snapshot::ReplacedState};
+use pogo_core::shell::ShellWord;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
@@ -183,6 +184,7 @@ fn describe_replacement(replaced: &ReplacedState) -> String {
         "continues with the new state"
     };
     let undo = replaced.fork.as_deref().map(printable).map(|fork| {
+        let fork = ShellWord(&fork);
         format!(
             "the old state is retained: --choose {fork} brings it back\n\
              `pogo status` reports a problem while a fork exists: --choose current deletes all forks\n"

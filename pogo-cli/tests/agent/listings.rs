@@ -59,7 +59,7 @@ fn page_has_the_first_children_that_match_all_filters() {
         let output = agent.command(&["children", "--prefix", "b/", "--limit", limit]);
         let note = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success());
-        assert_eq!((note.contains("--after='b/3'"), note.is_empty()), (is_cut, !is_cut), "{note}");
+        assert_eq!((note.contains("--after=b/3"), note.is_empty()), (is_cut, !is_cut), "{note}");
     }
     assert_eq!(agent.command(&["children", "--limit", "0"]).status.code(), Some(2));
 }
@@ -81,7 +81,7 @@ fn page_is_the_same_if_an_older_agent_refuses_or_ignores_the_parameters() {
         let args = ["children", "--json", "--prefix", "b", "--after", "b1", "--limit", "1"];
         let output = against(Router::new().route("/v1/children", get(list)), &args);
         assert_eq!(ids(&serde_json::from_slice(&output.stdout).unwrap()), ["b2"]);
-        assert!(String::from_utf8(output.stderr).unwrap().contains("--after='b2'"));
+        assert!(String::from_utf8(output.stderr).unwrap().contains("--after=b2"));
     }
 }
 

@@ -234,8 +234,13 @@ async fn restore_refuses_a_row_beyond_the_limit_of_a_checkpoint() {
 
     let restore_with_size = async |bytes: usize| {
         let padding = format!("convert_to(repeat(' ', {bytes}), 'UTF8')");
-        server.sql(&format!("UPDATE pogo.entity_rows SET value = substr(value || {padding}, 1, {bytes})")).await;
-        let file = SnapshotFile::open(Cursor::new(source.save_snapshot().await.unwrap().to_bytes()));
+        server
+            .sql(&format!(
+                "UPDATE pogo.entity_rows SET value = substr(value || {padding}, 1, {bytes})"
+            ))
+            .await;
+        let file =
+            SnapshotFile::open(Cursor::new(source.save_snapshot().await.unwrap().to_bytes()));
         target.restore_snapshot_file(file.unwrap(), RestoreOptions::default(), |_| ()).await
     };
 

@@ -14,6 +14,7 @@ use crate::{
         child::{Child, Local},
     },
     record::Record,
+    shell::Advice,
     spec::ChildSpec,
     time::WallTime,
 };
@@ -123,8 +124,9 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
         return Some(Obstacle::Permanent("this member has not reached its cluster".to_owned()));
     }
     let name = node.absent_members(Some(spec)).pop_first()?;
+    let forget = Advice::new("forget").operand(&name);
     Some(Obstacle::Permanent(format!(
-        "the failed member {name} may still run it: restart that member, or use `pogo forget {name}` if its process has ended"
+        "the failed member {name} may still run it: restart that member, or use `{forget}` if its process has ended"
     )))
 }
 
