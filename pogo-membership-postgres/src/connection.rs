@@ -120,8 +120,15 @@ impl Connection {
         version: u32,
     ) -> Result<bool, StoreError> {
         if self.schema_version() < version {
-            let query = format!("SELECT {} AS installed", schema.installed_version());
-            let installed: i32 = lane.query(&query).await?.get("installed")?;
+            let installed = schema.installed_version();
+            let query =
+                format!("SELECT {installed} AS installed, pg_is_in_recovery() AS is_standby");
+            let reply = lane.query(&query).await?;
+            if reply.get("is_standby")? {
+                return Err(unusable(STANDBY));
+            }
+
+            let installed: i32 = reply.get("installed")?;
             self.schema_version.fetch_max(installed.unsigned_abs(), Ordering::Relaxed);
         }
         Ok(self.schema_version() >= version)

@@ -84,7 +84,6 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
         }
         return broken(format!("cannot confirm the request: {message}"));
     }
-    let schema = &config.schema;
     match error.code().code() {
         "PO001" => StoreError::GONE,
         "PO002" => unusable(message),
@@ -111,20 +110,42 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
             NAME,
             format!("{message}: give Pogo a schema of its own with `schema=NAME`"),
         ),
+        // transaction_timeout
+        "25P04" => broken(
+            "the server's `transaction_timeout` has ended a transaction: raise it for Pogo's role, because a save of \
+             sharded entities reads all of them in one transaction",
+        ),
         // insufficient_privilege
         "42501" if error.parsed_severity() != Some(Severity::Fatal) => {
-            let user = config.user();
-            let role = format!("\"{}\"", user.replace('"', "\"\""));
-            let reason = format!(
-                "user {user:?} lacks a privilege ({message}): run `GRANT USAGE ON SCHEMA {schema} TO {role}; \
-                 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role}; \
-                 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {schema} TO {role}`"
-            );
-            StoreError::denied(NAME, reason)
+            lacks_privilege(error, config)
         }
         code => refused_login(code, message)
             .unwrap_or_else(|| broken(format!("{message} (SQLSTATE {code})"))),
     }
+}
+
+fn lacks_privilege(error: &DbError, config: &PostgresConfig) -> StoreError {
+    let message = error.message();
+    let schema = &config.schema;
+    let user = config.user();
+    let role = format!("\"{}\"", user.replace('"', "\"\""));
+
+    // The server may translate its own message.
+    let is_policy =
+        error.routine() == Some("check_enable_rls") || message.contains("row-level security");
+    let reason = if is_policy {
+        format!(
+            "user {user:?} must see every row ({message}): run `ALTER ROLE {role} BYPASSRLS`, or on version 3 of the \
+             schema, give it a policy with `USING (true)` and no restrictive one"
+        )
+    } else {
+        format!(
+            "user {user:?} lacks a privilege ({message}): run `GRANT USAGE ON SCHEMA {schema} TO {role}; \
+             GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role}; \
+             GRANT EXECUTE ON ALL ROUTINES IN SCHEMA {schema} TO {role}`"
+        )
+    };
+    StoreError::denied(NAME, reason)
 }
 
 fn refused_login(code: &str, message: &str) -> Option<StoreError> {

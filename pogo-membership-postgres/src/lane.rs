@@ -238,6 +238,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn timeout_between_the_requests_of_a_transaction_is_named() {
+        const TIMED_OUT: &[u8] = b"E\0\0\0\x17SFATAL\0C25P04\0Mno\0\0";
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("postgres://a@{}/b?sslmode=disable", listener.local_addr().unwrap());
+        let config = Arc::new(PostgresConfig::from_url(&url).unwrap().0);
+        let lane = Lane::new(Arc::new(Pool::new(Arc::clone(&config), config.addresses[0].clone())));
+        let begin = async {
+            let socket = lane.private_socket().await.unwrap();
+            socket.run(Request::Script("BEGIN")).await.unwrap();
+            socket
+        };
+        let (socket, mut server) = tokio::join!(begin, accept_login(&listener));
+
+        server.write_all(TIMED_OUT).await.unwrap();
+        server.read_to_end(&mut Vec::new()).await.unwrap();
+
+        let error = socket.run(Request::Script("COMMIT")).await.unwrap_err();
+        let error = classify(&error, &config).error.to_string();
+        assert!(error.contains("`transaction_timeout`"), "{error}");
+    }
+
+    #[tokio::test]
     async fn abandoned_request_is_cancelled_only_if_it_hangs() {
         for hangs in [false, true] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

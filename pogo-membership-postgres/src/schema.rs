@@ -13,7 +13,7 @@ struct Migration {
     version: u32,
     /// Completes the sentence "an upgrade adds".
     adds: &'static str,
-    /// PL/pgSQL statements for the schema `pogo`. `sql/migrate.sql` takes the locks and grants the privileges.
+    /// PL/pgSQL statements for the schema `pogo`. `sql/migrate.sql` takes the locks, and `sql/settings.sql` grants the privileges.
     sql: &'static str,
 }
 
@@ -47,8 +47,12 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
     },
     Migration {
         version: 3,
-        adds: "support for the URL parameter `failover`",
-        sql: include_str!("sql/v3/holds.sql"),
+        adds: "support for the URL parameter `failover`, and protection against policies that hide rows",
+        sql: concat!(
+            include_str!("sql/v3/holds.sql"),
+            // Every request begins with this file's checks.
+            include_str!("sql/v3/requests.sql"),
+        ),
     },
 ];
 /// This leaves room for a scope's id in the name of a notification channel.
@@ -97,6 +101,7 @@ impl Schema {
 
         include_str!("sql/migrate.sql")
             .replace("{migrations}", &migrations.concat())
+            .replace("{settings}", include_str!("sql/settings.sql"))
             .replace("\"pogo\"", &format!("\"{self}\""))
             .replace("pogo.", &format!("\"{self}\"."))
             .replace("{version}", &Self::VERSION.to_string())

@@ -56,6 +56,8 @@ struct Messages {
     warning: Mutex<Option<String>>,
     /// The lane that has used the socket last, and receives its notifications.
     owner: Mutex<Weak<Notify>>,
+    /// The error with which the server has closed the socket between two requests.
+    fatal_error: Mutex<Option<Error>>,
 }
 
 impl Socket {
@@ -108,8 +110,15 @@ impl Socket {
         };
 
         let driver = async move {
-            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                messages.note(&message);
+            while let Some(message) = poll_fn(|cx| connection.poll_message(cx)).await {
+                match message {
+                    Ok(message) => messages.note(&message),
+                    Err(error) => {
+                        *lock(&messages.fatal_error) =
+                            error.as_db_error().is_some().then_some(error);
+                        break;
+                    }
+                }
             }
         };
         tokio::spawn(async move {
@@ -139,6 +148,12 @@ impl Socket {
     pub(crate) async fn run(&self, request: Request<'_>) -> Result<Reply, Error> {
         *lock(&self.messages.warning) = None;
 
+        // The client reports only that the socket is closed.
+        let with_cause = |error| lock(&self.messages.fatal_error).take().unwrap_or(error);
+        self.send(request).await.map_err(with_cause)
+    }
+
+    async fn send(&self, request: Request<'_>) -> Result<Reply, Error> {
         match request {
             Request::Statement(statement, arguments) => {
                 let arguments: Vec<_> = arguments.iter().map(|it| it.typed()).collect();

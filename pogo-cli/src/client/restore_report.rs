@@ -82,7 +82,7 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
 fn remedies(report: &RestoreReport) -> Vec<String> {
     let mut lines = Vec::new();
     for name in &report.forgotten {
-        let name = printable_name(name.as_str());
+        let name = printable(name.as_str());
         let uncordon = Advice::new("uncordon").operand(&name);
         lines.push(format!(
             "the snapshot forgets the member {name}: to use that name again, run `{uncordon}`\n"

@@ -6,11 +6,27 @@ DECLARE
     usual_lock_timeout CONSTANT text := current_setting('lock_timeout');
     old_routines oid[];
     old_tables oid[];
+    old_view_options text[];
 BEGIN
 
 -- One migration runs at a time. The key is the name of the project in ASCII.
 PERFORM pg_advisory_xact_lock(x'706f676f'::bigint);
 installed := {installed};
+
+-- At a higher isolation level, the snapshot is older than the lock, and may lack the previous migration. Lookups by name do
+-- not use the snapshot.
+IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    DECLARE
+        latest integer := (to_regproc('pogo.vacuum_lag_v1') IS NOT NULL)::integer;
+    BEGIN
+        IF to_regproc('pogo.schema_version') IS NOT NULL THEN EXECUTE 'SELECT pogo.schema_version()' INTO latest; END IF;
+        IF latest <> installed AND latest < {version} THEN
+            RAISE serialization_failure USING MESSAGE = 'an older migration has just changed Pogo''s schema; nothing was changed',
+                HINT = 'Repeat this migration.';
+        END IF;
+        installed := latest;
+    END;
+END IF;
 
 IF installed BETWEEN 1 AND {version} - 1 THEN
     old_routines := ARRAY(SELECT oid FROM pg_catalog.pg_proc WHERE pronamespace = to_regnamespace('"pogo"'));
@@ -43,6 +59,8 @@ IF installed BETWEEN 1 AND {version} - 1 THEN
         END;
     END LOOP;
     PERFORM set_config('lock_timeout', usual_lock_timeout, true);
+
+    old_view_options := (SELECT reloptions FROM pg_catalog.pg_class WHERE oid = to_regclass('pogo.entities'));
 END IF;
 {migrations}
 -- The version is not a row, because it must survive a TRUNCATE and a schema-only copy.
@@ -50,28 +68,7 @@ IF installed < {version} THEN
     CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT {version}';
 END IF;
 
--- What an upgrade has added gets the owner and privileges of `put_v1` or `records`, so that members need no new grant.
-DECLARE
-    added record;
-    granted record;
-BEGIN
-    FOR added IN
-        SELECT 'ROUTINE ' || p.oid::regprocedure AS object, model.proowner::regrole AS owner,
-            coalesce(model.proacl, acldefault('f', model.proowner)) AS acl
-        FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_proc model USING (pronamespace)
-        WHERE model.oid = to_regproc('pogo.put_v1') AND p.oid <> ALL (old_routines)
-        UNION ALL
-        SELECT 'TABLE ' || c.oid::regclass, model.relowner::regrole, model.relacl
-        FROM pg_catalog.pg_class c JOIN pg_catalog.pg_class model USING (relnamespace)
-        WHERE model.oid = to_regclass('pogo.records') AND c.relkind IN ('r', 'p', 'v') AND c.oid <> ALL (old_tables)
-    LOOP
-        EXECUTE format('ALTER %s OWNER TO %s', added.object, added.owner);
-        FOR granted IN SELECT privilege_type, nullif(grantee, 0)::regrole::text AS role FROM aclexplode(added.acl) LOOP
-            EXECUTE format('GRANT %s ON %s TO %s', granted.privilege_type, added.object, coalesce(granted.role, 'PUBLIC'));
-        END LOOP;
-    END LOOP;
-END;
-
+{settings}
 -- Initializes the fencing token epoch of each listed cluster that no member has joined yet, as `new=yes` does.
 DECLARE
     cluster_names CONSTANT text[] := ARRAY[{clusters}]::text[];
@@ -92,8 +89,14 @@ BEGIN
             encoded := encoded || substr(int8send(field), 8);
         END LOOP;
 
-        INSERT INTO pogo.clusters (name, server) VALUES (cluster_name, pogo.server_v1()) ON CONFLICT (name) DO NOTHING;
-        UPDATE pogo.clusters SET generation = encoded WHERE name = cluster_name AND generation = '';
+        BEGIN
+            INSERT INTO pogo.clusters (name, server) VALUES (cluster_name, pogo.server_v1()) ON CONFLICT (name) DO NOTHING;
+            UPDATE pogo.clusters SET generation = encoded WHERE name = cluster_name AND generation = '';
+        EXCEPTION WHEN serialization_failure THEN
+            RAISE NOTICE 'another migration or a member has just written the cluster %, so it is left as it is', cluster_name
+            USING HINT = 'Repeat this migration to check that the cluster has an epoch.';
+            CONTINUE;
+        END;
 
         -- The third varint is 0 if the epoch is absent. Setting it here would end the sessions of running members.
         IF (SELECT encode(generation, 'hex') ~ '^([89a-f].)*[0-7].0000' FROM pogo.clusters WHERE name = cluster_name) THEN

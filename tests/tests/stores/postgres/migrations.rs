@@ -45,14 +45,15 @@ pub(super) async fn start_with_first_version() -> std::sync::Arc<PostgresServer>
 }
 
 /// Starts a server with the schema of 0.7.0, and the same privileges.
-async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
-    const UNDO: &str = "DROP PROCEDURE pogo.raise_hold_v3, pogo.expel_unless_renewed_v3; \
-        ALTER TABLE pogo.leases DROP hold_counter; \
-        CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT 2'";
-
+pub(super) async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
+    // The line follows the comment that introduces the step.
+    const THIRD_STEP: &str = ".\nIF installed < 3 THEN";
     let server = start_with_first_version().await;
-    server.sql(&Schema::default().sql()).await;
-    server.sql(UNDO).await;
+
+    let migration = Schema::default().sql();
+    assert!(migration.contains(THIRD_STEP));
+    let migration = migration.replacen(THIRD_STEP, ".\nIF false THEN", 1);
+    server.sql(&migration.replace(&format!("'SELECT {}'", Schema::VERSION), "'SELECT 2'")).await;
     server
 }
 
@@ -111,6 +112,61 @@ async fn migration_initializes_each_epoch_once() {
         server.sql(&migration).await;
         assert!(expected.contains(&(claim(&member, "one").await >> 48)));
     }
+}
+
+#[tokio::test]
+async fn concurrent_migrations_succeed_at_every_isolation_level() {
+    const IS_WAITING: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    let migration = Schema::default().sql();
+
+    for (server, level) in [
+        (PostgresServer::start().await, "REPEATABLE READ"),
+        (start_with_first_version().await, "SERIALIZABLE"),
+    ] {
+        let uncommitted = format!("BEGIN ISOLATION LEVEL {level}; {migration}");
+        let first = server.admin().await;
+        first.batch_execute(&uncommitted).await.unwrap();
+
+        let second = format!("{uncommitted} COMMIT");
+        let commit_first = async {
+            server.shows(IS_WAITING, "1").await;
+            first.batch_execute("COMMIT").await.unwrap();
+        };
+        tokio::join!(server.sql(&second), commit_first);
+
+        assert_eq!(server.sql(VERSION).await, Schema::VERSION.to_string());
+    }
+}
+
+#[tokio::test]
+async fn upgrade_shows_no_role_more_than_before() {
+    const SETTINGS: &str = "CREATE ROLE analyst; CREATE ROLE auditor; GRANT USAGE ON SCHEMA pogo TO analyst, auditor; \
+        GRANT SELECT ON pogo.entities, pogo.records, pogo.scopes TO analyst, auditor; \
+        ALTER VIEW pogo.entities SET (security_barrier = true); \
+        ALTER TABLE pogo.records ENABLE ROW LEVEL SECURITY; \
+        CREATE POLICY members ON pogo.records TO shop USING (true); \
+        CREATE POLICY wallets ON pogo.records FOR SELECT TO analyst, auditor USING (kind = 'wallet'); \
+        CREATE POLICY keys ON pogo.records AS RESTRICTIVE TO auditor USING (key <> 'state/wallet/ada'); \
+        ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON ROUTINES TO PUBLIC";
+    const ROWS: &str = "INSERT INTO pogo.entity_rows (tag, scope, shard, kind, id, value) \
+        VALUES (1, 1, 0, 'wallet', 'wallet/ada', ''), (1, 1, 0, 'login', 'login/ada', '')";
+    const OPTIONS: &str = "SELECT reloptions FROM pg_class WHERE oid = 'pogo.entities'::regclass";
+    const MAY_EXECUTE: &str = "SELECT count(*) FROM pg_proc \
+        WHERE pronamespace = 'pogo'::regnamespace AND has_function_privilege('analyst', oid, 'EXECUTE')";
+    let server = start_with_first_version().await;
+    server.sql(SETTINGS).await;
+    let member = quiet_member(&server.endpoint(), "one").await;
+
+    under_load(&member, server.sql(&Schema::default().sql())).await;
+
+    server.sql(ROWS).await;
+    for (role, kinds) in [("shop", "login\nwallet"), ("analyst", "wallet"), ("auditor", "")] {
+        let query = format!("SET ROLE {role}; SELECT kind FROM pogo.entity_rows ORDER BY kind");
+        assert_eq!(server.sql(&query).await, kinds, "{role}");
+    }
+    assert_eq!(server.sql(OPTIONS).await, "{security_barrier=true}");
+    assert_eq!(server.sql(MAY_EXECUTE).await, "0");
+    create(&member, "last").await.unwrap();
 }
 
 #[tokio::test]

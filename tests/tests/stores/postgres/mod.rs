@@ -18,6 +18,7 @@ mod sharded_bench;
 mod shared_pool;
 mod tables;
 mod urls;
+mod visibility;
 
 use std::sync::Arc;
 

@@ -29,11 +29,14 @@ const IDS: &str = "SELECT id FROM pogo.entity_rows ORDER BY id";
 const UNTIL_ANOTHER_WAITS: &str = "SET statement_timeout = '60s'; DO 'BEGIN \
     WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP; END'";
 
-async fn execute(member: &Member, request: RowRequest) -> Result<RowResponse, MembershipError> {
+pub(super) async fn execute(
+    member: &Member,
+    request: RowRequest,
+) -> Result<RowResponse, MembershipError> {
     member.records.rows().expect("PostgreSQL has rows").execute(request).await
 }
 
-async fn shard(member: &Member) -> Result<RowResponse, MembershipError> {
+pub(super) async fn shard(member: &Member) -> Result<RowResponse, MembershipError> {
     let kind = "wallet".parse().expect("a valid kind");
     execute(member, RowRequest::Homes(vec![Home { kind, shards: NonZeroU16::MIN }])).await
 }
@@ -54,12 +57,12 @@ fn tag() -> Tag {
     Tag(random_u64("test").expect("a random number"))
 }
 
-fn write(value: &'static str) -> RowChange {
+pub(super) fn write(value: &'static str) -> RowChange {
     let status = RowStatus::default();
     RowChange::Write { tag: tag(), status, value: Some(value.into()), notes: value.into() }
 }
 
-fn load(id: &str, confirm: bool) -> RowRequest {
+pub(super) fn load(id: &str, confirm: bool) -> RowRequest {
     RowRequest::Load { ids: vec![id.parse().expect("a valid id")], confirm }
 }
 
@@ -78,7 +81,7 @@ async fn is_applied(member: &Member, commit: RowRequest) -> bool {
     execute(member, commit).await.expect("the commit failed") == RowResponse::Committed(vec![true])
 }
 
-async fn change(member: &Member, id: &str, change: RowChange) {
+pub(super) async fn change(member: &Member, id: &str, change: RowChange) {
     assert!(is_applied(member, prepare(member, id, change).await).await);
 }
 

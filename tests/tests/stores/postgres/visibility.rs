@@ -1,0 +1,118 @@
+//! Every request checks its server and sees every row, or else fails.
+
+use pogo_core::membership::MembershipError;
+use pogo_membership_postgres::Schema;
+
+use super::{
+    PostgresServer,
+    access::assert_refused,
+    migrations::start_with_second_version,
+    quiet_member,
+    rows::{change, execute, load, shard, write},
+};
+use crate::{
+    members::Member,
+    proxy::{Proxy, Target},
+};
+
+const ADA: &str = "wallet/ada";
+
+async fn member_with_a_row(endpoint: &str) -> Member {
+    let member = quiet_member(endpoint, "one").await;
+    shard(&member).await.expect("the kind should be sharded");
+    change(&member, ADA, write("state")).await;
+    member
+}
+
+/// Returns the number of rows in a dump.
+async fn dump(member: &Member) -> Result<usize, MembershipError> {
+    let mut rows = 0;
+    let mut cursor = None;
+    loop {
+        let page = member.records.dump(cursor, None).await?;
+        rows += page.rows.len();
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(rows);
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_procedure_for_a_request_begins_with_the_checks() {
+    // The exceptions read none of Pogo's tables.
+    const UNCHECKED: &str = "SELECT proname FROM pg_proc WHERE pronamespace = 'pogo'::regnamespace AND prokind = 'p' \
+        AND prosrc !~ '\\.(begin_v1|check_request_v3)\\(' AND 'in_server' = ANY (proargnames) ORDER BY proname";
+    let server = PostgresServer::start().await;
+    server.sql(&Schema::default().sql()).await;
+
+    assert_eq!(server.sql(UNCHECKED).await, "notify_v1\nvacuum_lag_v1");
+}
+
+#[tokio::test]
+async fn dump_fails_if_its_connection_reaches_a_standby() {
+    let [primary, standby] = PostgresServer::start_with_standby("").await;
+    let target = Target::default();
+    target.set(primary.endpoint().parse().ok());
+    let proxy = Proxy::before(&target).await;
+    let member = member_with_a_row(&proxy.address().to_string()).await;
+    assert_eq!(dump(&member).await.unwrap(), 1);
+    standby.shows("SELECT count(*) FROM pogo.entity_rows", "1").await;
+
+    target.set(standby.endpoint().parse().ok());
+
+    let error = dump(&member).await.unwrap_err();
+    assert!(error.to_string().contains("reached a standby"), "{error}");
+}
+
+#[tokio::test]
+async fn dump_on_version_2_checks_its_server_and_sees_every_row() {
+    let [server, other] = [start_with_second_version().await, start_with_second_version().await];
+    let target = Target::default();
+    target.set(server.endpoint().parse().ok());
+    let proxy = Proxy::before(&target).await;
+    let member = member_with_a_row(&proxy.address().to_string()).await;
+    server.sql("VACUUM FULL pogo.scopes").await;
+    assert_eq!(dump(&member).await.unwrap(), 1);
+
+    server.sql("ALTER TABLE pogo.entity_rows ENABLE ROW LEVEL SECURITY").await;
+    let error = dump(&member).await.unwrap_err();
+    assert!(error.to_string().contains("BYPASSRLS"), "{error}");
+
+    target.set(other.endpoint().parse().ok());
+    let error = dump(&member).await.unwrap_err();
+    assert!(error.to_string().contains("the server has changed"), "{error}");
+}
+
+#[tokio::test]
+async fn requests_fail_if_a_policy_can_hide_a_row() {
+    const HIDING: [&str; 4] = [
+        "CREATE POLICY one ON pogo.entity_rows TO postgres USING (true)",
+        "CREATE POLICY one ON pogo.entity_rows USING (kind = 'wallet')",
+        "CREATE POLICY one ON pogo.entity_rows FOR SELECT USING (true)",
+        "CREATE POLICY one ON pogo.entity_rows USING (true); \
+         CREATE POLICY two ON pogo.entity_rows AS RESTRICTIVE TO shop USING (shard > 0)",
+    ];
+    const HARMLESS: &str = "CREATE POLICY one ON pogo.entity_rows TO shop USING (true); \
+        CREATE POLICY two ON pogo.entity_rows AS RESTRICTIVE TO postgres USING (false)";
+    const RESET: &str = "ALTER TABLE pogo.entity_rows ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+        DROP POLICY IF EXISTS one ON pogo.entity_rows; DROP POLICY IF EXISTS two ON pogo.entity_rows";
+    let server = PostgresServer::start().await;
+    let member = member_with_a_row(&server.endpoint()).await;
+
+    server.sql(&format!("{RESET}; {HARMLESS}")).await;
+    change(&member, ADA, write("other")).await;
+    assert_eq!(dump(&member).await.unwrap(), 1);
+
+    for policies in HIDING {
+        server.sql(&format!("{RESET}; {policies}")).await;
+
+        execute(&member, load(ADA, false)).await.expect_err(policies);
+        dump(&member).await.expect_err(policies);
+        assert_refused(&server.url(""), "BYPASSRLS").await;
+    }
+
+    server.sql("ALTER ROLE shop BYPASSRLS").await;
+    let later = quiet_member(&server.endpoint(), "two").await;
+    assert_eq!(dump(&later).await.unwrap(), 1);
+}
