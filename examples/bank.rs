@@ -1,4 +1,4 @@
-//! The program of the library tutorial: wallets that pay each other. Its argument is the backend URL.
+//! The program of the guide's exercise: wallets that pay each other. Its argument is the backend URL.
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 

@@ -5,7 +5,7 @@
 //! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
 //! ```
 //!
-//! `docs/backends/choosing.md` has the URLs for the other backends, and explains the second argument.
+//! `examples/README.md` has the URLs for the other backends, and explains the second argument.
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 

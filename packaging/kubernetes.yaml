@@ -56,8 +56,8 @@ spec:
   # Start all pods together, including after a full outage. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
   # A StatefulSet stops each pod before it starts the replacement. If you use a Deployment with quorum children, set
-  # strategy.rollingUpdate to {maxSurge: 0, maxUnavailable: 1}. With more than 2 * size - 1 members, no quorum child
-  # can start, so a surge pod blocks the drain of the pod that it replaces.
+  # strategy.rollingUpdate to {maxSurge: 0, maxUnavailable: 1}. Without quorum=N in the URL, no quorum child can start
+  # while there are more than 2 * size - 1 members, so a surge pod blocks the drain of the pod that it replaces.
   selector:
     matchLabels: {app.kubernetes.io/name: pogo}
   template:

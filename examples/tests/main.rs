@@ -9,6 +9,10 @@ mod database;
 mod endpoint;
 #[path = "../tenants/files.rs"]
 mod files;
+mod guide;
+#[path = "../shop/order.rs"]
+#[expect(clippy::unused_async, reason = "an effect must be async")]
+mod order;
 mod tutorial;
 #[path = "../tenants/worker.rs"]
 mod worker;
@@ -77,21 +81,8 @@ fn webhooks_arrive_in_order_after_a_retry() {
 }
 
 #[test]
-fn manual_shows_each_job_as_a_program_of_at_most_25_lines() {
-    let page = include_str!("../../docs/library/jobs.md");
-    for source in [
-        include_str!("../jobs/singleton.rs"),
-        include_str!("../jobs/tasks_from.rs"),
-        include_str!("../jobs/cron.rs"),
-    ] {
-        let (_header, program) = source.split_once("\n\n").expect("a header");
-        assert!(page.contains(program) && program.lines().count() <= 25, "{program}");
-    }
-}
-
-#[test]
-fn tenant_guide_shows_the_tested_sql() {
-    let page = include_str!("../../docs/library/tenants.md");
+fn tenant_readme_shows_the_tested_sql() {
+    let page = include_str!("../tenants/README.md");
     let (_, rest) = page.split_once("```sql\n").expect("an SQL block");
     let (sql, _) = rest.split_once(";\n```").expect("the end of the block");
 

@@ -2,7 +2,15 @@
 # Applies a changed pod template to the voters of gossip.yaml, one at a time. It stops if the cluster is not ready for
 # the next step, or if a new pod is not ready within TIMEOUT (5m by default).
 #
-# POGO_HTTP and POGO_HTTP_TOKEN must let `pogo wait` reach the service.
+# By default, Kubernetes updates a voter while another is down, and recreates a deleted voter with the image of a halted
+# rollout. The StatefulSet therefore has a `partition`, which this script lowers after each `pogo wait`:
+#
+#     export POGO_HTTP=http://tenants:3000/pogo   # also set POGO_HTTP_TOKEN
+#     kubectl set image statefulset/tenants-voters tenants=IMAGE
+#     packaging/embedded/update-voters.sh
+#
+# If it fails, run `kubectl rollout undo statefulset/tenants-voters`, and delete the unready pod. Then run the script
+# again, which reverts the other updated voters.
 set -euo pipefail
 name=${1:-tenants-voters}
 voters=statefulset/$name

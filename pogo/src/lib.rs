@@ -2,26 +2,11 @@
 // precedence because they come first, and redirect the links to API items.
 #![doc = "[attribute]: macro@entity"]
 #![doc = "[entities]: mod@entity"]
-#![doc = "[library]: Supervisor"]
+#![doc = "[index]: api_index"]
 #![doc = "[modes]: Exclusivity"]
-#![doc = "[tasks]: Child"]
 #![doc = "[urls]: backend::AllBackends"]
-#![doc = "[watch]: entity::Watch"]
-// If a feature is off, the API index links its items to the section that names the feature.
-#![cfg_attr(
-    not(feature = "http"),
-    doc = "[`http::EntityRoutes`]: #next-steps",
-    doc = "[`http::router`]: #next-steps",
-    doc = "[`http::serve`]: #next-steps"
-)]
-#![cfg_attr(
-    not(feature = "schedule"),
-    doc = "[`schedule::BuilderExt::cron`]: #next-steps",
-    doc = "[`schedule::Schedule::run`]: #next-steps"
-)]
 #![doc = ""]
 #![doc = include_str!("../README.md")]
-#![doc = include_str!("api_index.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod backends;
@@ -220,6 +205,24 @@ pub mod memory {
     pub use pogo_core::memory::{Backup, Faults, HubConfig, MemoryBackend};
 }
 
+#[cfg(doc)]
+#[doc = include_str!("api_index.md")]
+#[doc = ""]
+#[doc = "[attribute]: macro@crate::entity"]
+// If a feature is off, its items link to the section that names the feature.
+#[cfg_attr(
+    not(feature = "http"),
+    doc = "[`http::EntityRoutes`]: crate#next-steps",
+    doc = "[`http::router`]: crate#next-steps",
+    doc = "[`http::serve`]: crate#next-steps"
+)]
+#[cfg_attr(
+    not(feature = "schedule"),
+    doc = "[`schedule::BuilderExt::cron`]: crate#next-steps",
+    doc = "[`schedule::Schedule::run`]: crate#next-steps"
+)]
+pub mod api_index {}
+
 /// The most commonly used types, for `use pogo::prelude::*`.
 pub mod prelude {
     #[cfg(feature = "schedule")]
@@ -235,18 +238,14 @@ pub mod prelude {
 /// Compiles the examples of the manual as doctests.
 #[cfg(doctest)]
 mod manual {
-    #[doc = include_str!("../../docs/getting-started/library-tutorial.md")]
-    mod tutorial {}
+    #[doc = include_str!("../../docs/guide/entities.md")]
+    mod guide_entities {}
     #[doc = include_str!("../../docs/library/tasks.md")]
     mod tasks {}
     #[doc = include_str!("../../docs/library/outbox.md")]
     mod outbox {}
-    #[doc = include_str!("../../docs/library/entities.md")]
-    mod entities {}
     #[doc = include_str!("../../docs/library/state.md")]
     mod state {}
     #[doc = include_str!("../../docs/library/by-hand.md")]
     mod by_hand {}
-    #[doc = include_str!("../../docs/production/voters.md")]
-    mod voters {}
 }

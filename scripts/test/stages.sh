@@ -37,17 +37,17 @@ development_profile() {
     sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml
 }
 
-# Writes a project with two examples to the directory $1. It has the dependencies that the manual lists, and $2 is the
+# Writes a project with two examples to the directory $1. It has the dependencies that the guide lists, and $2 is the
 # source of the pogo crate.
 write_user_project() {
     local dependencies
-    dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/library/embedding.md | grep -v '^```')
+    dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/guide/service.md | grep -v '^```')
     mkdir -p "$1/src/bin"
-    cp examples/{hello,chat_service}.rs "$1/src/bin/"
+    cp -r examples/{hello.rs,shop} "$1/src/bin/"
     cp Cargo.lock "$1/"
     {
         printf '[package]\nname = "user"\nedition = "2024"\n[workspace]\n'
-        echo "${dependencies/'path = "../pogo/pogo"'/"$2"}"
+        echo "${dependencies/'git = "URL", rev = "COMMIT"'/"$2"}"
         development_profile
     } >"$1/Cargo.toml"
 }

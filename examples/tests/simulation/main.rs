@@ -174,10 +174,6 @@ fn manual_shows_the_tested_source() {
     let shows =
         |page: &str, source: &str| page.contains(source.split_once("\n\n").expect("a header").1);
     assert!(shows(include_str!("../../../docs/library/testing.md"), include_str!("cart.rs")));
-    assert!(shows(
-        include_str!("../../../docs/children/schedules.md"),
-        include_str!("../../scheduled_job/report.rs")
-    ));
 }
 
 #[test]

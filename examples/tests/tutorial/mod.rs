@@ -1,4 +1,4 @@
-//! Follows the library tutorial with real processes. Only the ports differ, and signals replace the keys that send them.
+//! Follows the guide's exercise with real processes. Only the ports differ, and signals replace the keys that send them.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use pogo_test_support::wait::blocking::eventually;
 
 use crate::program;
 
-const PAGE: &str = include_str!("../../../docs/getting-started/library-tutorial.md");
+const PAGE: &str = include_str!("../../../docs/guide/wallets.md");
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// A terminal in which the tutorial's program runs.

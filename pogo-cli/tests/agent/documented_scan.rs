@@ -1,4 +1,4 @@
-//! The example of a scan in `docs/library/entities.md`.
+//! A scan with a prefix, as `docs/library/entities.md` describes it.
 
 use pogo::{entity::Scan, prelude::*};
 use serde::{Deserialize, Serialize};

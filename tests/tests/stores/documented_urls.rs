@@ -16,6 +16,7 @@ use crate::{
 const WITHIN: Duration = Duration::from_secs(60);
 const README: &str = include_str!("../../../README.md");
 const CRATE_README: &str = include_str!("../../../pogo/README.md");
+const EXAMPLES: &str = include_str!("../../../examples/README.md");
 const BACKENDS: &str = include_str!("../../../docs/backends/choosing.md");
 
 /// Replaces the members' addresses in `page` with free ones.
@@ -129,9 +130,9 @@ fn visits(member: &Process) -> Option<u64> {
     member.since(None).iter().filter_map(|(_, it)| it.strip_suffix(" visits")?.parse().ok()).max()
 }
 
-/// Starts three members with the local URLs and the mode that `page` gives for `scheme`, and stops the counter's member.
+/// Starts three members with the URLs that `page` gives for `scheme` and with its documented mode, and stops the counter's member.
 async fn counter_survives_a_stop(page: &str, scheme: &str) {
-    let row = page.split_once(&format!("]({scheme}.md) | `")).expect("a row with the mode").1;
+    let row = BACKENDS.split_once(&format!("]({scheme}.md) | `")).expect("a row with the mode").1;
     let mode = row.split('`').next().unwrap();
     let urls = page
         .lines()
@@ -163,12 +164,12 @@ async fn all_count_beyond(members: &[Process], count: u64) {
 
 #[tokio::test]
 async fn counter_runs_on_gossip() {
-    counter_survives_a_stop(&with_free_ports(BACKENDS), "gossip").await;
+    counter_survives_a_stop(&with_free_ports(EXAMPLES), "gossip").await;
 }
 
 #[tokio::test]
 async fn counter_runs_on_libp2p() {
-    counter_survives_a_stop(&with_free_ports(BACKENDS), "libp2p").await;
+    counter_survives_a_stop(&with_free_ports(EXAMPLES), "libp2p").await;
 }
 
 async fn counter_runs_on_a_store(store: Store) {
@@ -180,7 +181,7 @@ async fn counter_runs_on_a_store(store: Store) {
         Store::Postgres => "127.0.0.1:5432",
     };
 
-    counter_survives_a_stop(&BACKENDS.replace(documented, &endpoint), store.scheme()).await;
+    counter_survives_a_stop(&EXAMPLES.replace(documented, &endpoint), store.scheme()).await;
 }
 
 on_each_store! {

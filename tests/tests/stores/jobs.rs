@@ -1,4 +1,4 @@
-//! Runs the programs of the manual's page on common jobs, on memory, gossip and PostgreSQL.
+//! Runs the programs of the guide's chapters on jobs, on memory, gossip and PostgreSQL.
 
 use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 

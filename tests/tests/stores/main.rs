@@ -68,6 +68,8 @@ mod full_store;
 #[cfg(test)]
 mod garbage_collection;
 #[cfg(test)]
+mod guide;
+#[cfg(test)]
 mod holds;
 #[cfg(test)]
 mod hung_disk;

@@ -1,4 +1,4 @@
-//! Runs the manual's recipes under faults. Each module begins with a copy of its recipe.
+//! Runs the manual's recipes under faults. Each module except `receipt` begins with a copy of its recipe.
 
 /// The recipes print instead of calling another system. Here they call the one in [`outside`].
 macro_rules! println {
@@ -38,15 +38,13 @@ fn check(test: impl Fn(u64) -> Result<FaultTest, Box<dyn Error>>) {
 
 #[test]
 fn manual_shows_the_tested_recipes() {
-    let entities = include_str!("../../../../docs/library/entities.md");
     let outbox = include_str!("../../../../docs/library/outbox.md");
     let without_spaces = |text: &str| text.split_whitespace().collect::<String>();
     for (page, source) in [
-        (entities, include_str!("cart.rs")),
-        (entities, include_str!("receipt.rs")),
+        (include_str!("../../../../pogo/src/entity_attribute.md"), include_str!("cart.rs")),
         (outbox, include_str!("payment.rs")),
         (outbox, include_str!("transfer.rs")),
-        (entities, include_str!("trial.rs")),
+        (include_str!("../../../../docs/guide/entities.md"), include_str!("trial.rs")),
         (include_str!("../../../../docs/library/by-hand.md"), include_str!("counter.rs")),
         (include_str!("../../../../docs/library/state.md"), include_str!("import.rs")),
     ] {

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{check, driver::driven, outside};
 
-// The recipe begins.
 #[derive(Default, Serialize, Deserialize)]
 struct Order {
     is_paid: bool,
@@ -43,7 +42,6 @@ impl Order {
         Ok(())
     }
 }
-// The recipe ends.
 
 #[test]
 fn each_paid_order_has_one_payment_and_one_receipt() {

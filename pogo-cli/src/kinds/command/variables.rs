@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn manual_lists_every_variable_and_option() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/agent/programs.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../design/agent.md");
         let page = std::fs::read_to_string(page).unwrap();
         let lists = [FORBIDDEN, NODE_OPTIONS, JAVA_OPTIONS, ERLANG_OPTIONS];
         for name in RESTRICTED.iter().map(|(names, _)| *names).chain(lists).flatten() {

@@ -127,7 +127,7 @@ fn children_survive_a_stop_of_all_containers() {
 #[test]
 fn documented_commands_run_a_cluster_and_clean_up() {
     let project = three_services();
-    let blocks = documented_commands::blocks("docs/agent/cli.md", "## In containers");
+    let blocks = documented_commands::blocks("docker/README.md", "## In containers");
     let [three, replicas] = &blocks[..] else { panic!("{blocks:?}") };
     let seen = project.paste(three);
     let listed: Vec<_> = seen.lines().filter(|line| line.starts_with("hello ")).collect();

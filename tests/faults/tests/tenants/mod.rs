@@ -1,4 +1,4 @@
-//! The example `tenants` behaves as docs/library/tenants.md describes. Only its URL depends on the backend.
+//! The example `tenants` behaves as its README and docs/production/operating.md describe. Only its URL depends on the backend.
 
 mod database;
 mod service;
