@@ -304,6 +304,7 @@ impl Interface {
             .route("/v1/stop", post(children::terminate_many).layer(starts))
             .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/snapshot/abandon", post(snapshot::abandon))
+            .route("/v1/snapshot/accept-loss", post(snapshot::accept_loss))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
             .route("/v1/children/{id}", put(children::put).layer(puts))
             .route("/v1/children/{id}/runs", get(jobs::runs).layer(call_limit.clone()))

@@ -1,11 +1,11 @@
-//! Reports the problems of sharded kinds in the status. Their entities are in the store, and not in this member's memory.
+//! Reports losses of data and the problems of sharded kinds in the status. Both are in the store, and not in this member's memory.
 
 use std::collections::BTreeMap;
 
 use pogo_core::{
     node::{ChildInfo, Status},
     runtime::{
-        ShardedKind, SnapshotError, Supervisor,
+        DataLoss, ShardedKind, SnapshotError, Supervisor,
         internal::sharding::{self, RowProblems},
     },
     shard,
@@ -43,8 +43,14 @@ impl ShardedStatus {
     }
 
     async fn try_read(member: &Supervisor<()>) -> Result<Self, SnapshotError> {
+        let losses = member.data_losses().await?;
         let kinds = member.count_sharded().await?;
-        let mut problems: Vec<_> = kinds.iter().filter_map(problem_of_kind).collect();
+
+        let is_lost = |kind: &ShardedKind| {
+            losses.iter().any(|loss| loss.is_closed() && *loss.kind() == kind.kind)
+        };
+        let others = kinds.iter().filter(|kind| !is_lost(kind)).filter_map(problem_of_kind);
+        let mut problems: Vec<_> = losses.iter().map(problem_of_loss).chain(others).collect();
         let mut omitted = 0;
 
         for kind in &kinds {
@@ -60,6 +66,10 @@ impl ShardedStatus {
         let notices = limit_notice(member).into_iter().collect();
         Ok(Self { kinds, problems, omitted, notices })
     }
+}
+
+fn problem_of_loss(loss: &DataLoss) -> Problem {
+    Problem::of_service(loss.kind().as_str(), "data-loss", &loss.to_string())
 }
 
 fn problem_of_kind(counts: &ShardedKind) -> Option<Problem> {

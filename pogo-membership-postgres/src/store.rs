@@ -110,6 +110,10 @@ impl LogStore for Store {
         self.config.is_new_store
     }
 
+    fn accepts_lost_rows(&self) -> bool {
+        self.config.accepts_lost_rows
+    }
+
     /// Prefers the last host, because a former primary may have returned without being demoted.
     async fn connect(
         &self,

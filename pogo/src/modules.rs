@@ -40,9 +40,9 @@ pub mod monitor {
 /// Backups of a cluster, and the stored state of its children.
 pub mod snapshot {
     pub use pogo_core::runtime::{
-        ChildState, ClusterSnapshot, ReplacedState, RestoreOptions, RestoreReport, RetireError,
-        ShardedKind, SnapshotFile, SnapshotStream, SnapshotSummary, StateChoice, StateVersion,
-        UnfinishedRestore,
+        ChildState, ClusterSnapshot, DataLoss, ReplacedState, RestoreOptions, RestoreReport,
+        RetireError, ShardedKind, SnapshotFile, SnapshotStream, SnapshotSummary, StateChoice,
+        StateVersion, UnfinishedRestore,
     };
 }
 

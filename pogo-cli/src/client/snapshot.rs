@@ -37,7 +37,7 @@ const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The parameters of a restore that 0.2.0 lacks, newest first.
 const NEWER_OPTIONS: [&str; 4] = ["other_scope", "paused", "overwrite", "dry_run"];
-const PARTIAL_FILE: &str = "this snapshot was saved during an unfinished restore, so it may lack children; \
+const PARTIAL_FILE: &str = "this snapshot was saved during an unfinished restore or after a loss of data, so it may lack children; \
     also restore the backup that `pogo snapshot save` has kept as FILE.previous";
 
 /// Saves or restores children and their state, for a backup or a change of backend
@@ -94,7 +94,7 @@ pub(crate) enum SnapshotCommand {
     /// member holds the specs and 16 states at a time in memory.
     Restore {
         /// File written by `pogo snapshot save`; - reads standard input
-        #[arg(required_unless_present = "abandon")]
+        #[arg(required_unless_present_any = ["abandon", "accept_loss"])]
         file: Option<PathBuf>,
         /// Also restore children that were stopped after the snapshot was saved
         #[arg(long)]
@@ -121,6 +121,10 @@ pub(crate) enum SnapshotCommand {
         /// Give up an interrupted restore instead, and keep the children as they are
         #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "dry_run"])]
         abandon: bool,
+        /// Accept the problem `data-loss` instead, and continue with the data that the store has. Lost sharded
+        /// entities start empty
+        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "dry_run", "abandon"])]
+        accept_loss: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -144,6 +148,12 @@ struct Abandoned {
     abandoned: bool,
 }
 
+/// The response to `--accept-loss`.
+#[derive(Debug, Serialize, Deserialize)]
+struct AcceptedLoss {
+    accepted: Vec<String>,
+}
+
 /// One line of the response to a restore.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
@@ -157,6 +167,9 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
     match command {
         SnapshotCommand::Save { file, target } => {
             save(&Client::of(&target)?.wait_for_startup(), &file).await?;
+        }
+        SnapshotCommand::Restore { accept_loss: true, target, .. } => {
+            accept_loss(&Client::of(&target)?.wait_for_startup()).await?;
         }
         SnapshotCommand::Restore { abandon: true, target, .. }
         | SnapshotCommand::Restore { file: None, target, .. } => {
@@ -172,6 +185,7 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             other_scope,
             dry_run,
             abandon: false,
+            accept_loss: false,
             target,
         } => {
             let client = Client::of(&target)?.wait_for_startup();
@@ -219,6 +233,23 @@ async fn abandon(client: &Client) -> Result<(), ClientError> {
         "no restore is unfinished\n"
     };
     client.show(&response, |_| text.to_owned())
+}
+
+async fn accept_loss(client: &Client) -> Result<(), ClientError> {
+    let response = client.agent.request(Method::POST, "/v1/snapshot/accept-loss", None).await;
+    let response: AcceptedLoss = match response {
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
+            return Err(unsupported("accept-loss", code));
+        }
+        response => response?,
+    };
+
+    let text = if response.accepted.is_empty() {
+        "no loss is reported\n".to_owned()
+    } else {
+        format!("the loss is accepted for: {}\n", printable(&response.accepted.join(", ")))
+    };
+    client.show(&response, |_| text.clone())
 }
 
 fn unsupported(flag: &str, code: String) -> ClientError {

@@ -93,7 +93,7 @@ impl Host {
 
     fn on_row(&mut self, id: &ChildId, loaded: LoadedRow) {
         if loaded.is_closed {
-            let reason = "a restore of its kind has not finished; see `pogo status`";
+            let reason = "a restore of its kind has not finished, or the store has lost data; see `pogo status`";
             return self.abandon_load(id, Refusal::Waiting(reason.to_owned()));
         }
         if loaded.held_for.is_some() {

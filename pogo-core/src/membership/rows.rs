@@ -79,6 +79,11 @@ pub enum RowRequest {
     Erase(Kind),
     /// Removes the home of a kind, unless it has rows. Returns [`RowResponse::Homes`].
     RemoveHome(Kind),
+    /// Returns [`RowResponse::Loss`], without a request to the store. Rows cannot be read or written while that has a loss.
+    Loss {
+        /// A loss that the process has recorded in the store, and that the backend must forget.
+        recorded: Option<Loss>,
+    },
 }
 
 /// The response to a [`RowRequest`].
@@ -105,6 +110,17 @@ pub enum RowResponse {
     Erased(u64),
     /// The request has taken effect.
     Done,
+    /// The loss that this process has detected and not recorded yet.
+    Loss(Option<Loss>),
+}
+
+/// Evidence that the store has lost acknowledged writes. A restart, a lossless failover or a new epoch gives none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Loss {
+    /// The number of the store generation that has lost the writes.
+    pub generation: u64,
+    /// Whether the operator wants sharded kinds to keep running after a loss of their latest writes.
+    pub is_accepted: bool,
 }
 
 /// The number of rows of one kind. It is not confirmed.

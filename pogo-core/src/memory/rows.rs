@@ -89,6 +89,7 @@ impl RowTable {
                 RowResponse::Due(queries.iter().map(|it| self.due(it)).collect())
             }
             RowRequest::Page(query) => RowResponse::Page(self.page(query)),
+            RowRequest::Loss { .. } => RowResponse::Loss(None),
             RowRequest::Purge => {
                 self.advance_epoch(now.mono);
                 self.purge();

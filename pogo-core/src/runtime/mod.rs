@@ -92,6 +92,7 @@ pub use self::{
     metrics::{CallMetrics, Metrics, histogram::Histogram},
     operations::{
         apply::{ApplyError, ApplyOptions, ApplyReport},
+        loss::DataLoss,
         rows::{census::ShardedKind, retirement::RetireError},
         snapshot::{
             SnapshotError,

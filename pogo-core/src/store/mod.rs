@@ -26,6 +26,8 @@ mod owned_record_log;
 mod paging;
 mod quota;
 mod records;
+#[doc(hidden)]
+pub mod row_loss;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "runtime")]

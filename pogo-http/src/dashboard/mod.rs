@@ -107,6 +107,7 @@ GET    /v1/snapshot                           save specs, state, cordons and the
 POST   /v1/snapshot?revive=false              restore a snapshot and stream the progress;
                                               also takes allow_pending and dry_run
 POST   /v1/snapshot/abandon                   give up an unfinished restore
+POST   /v1/snapshot/accept-loss               accept a loss of data in the store
 GET    /v1/count                              count children and time the listing
 GET    /v1/events                             stream a snapshot, then events (server-sent events);
                                               idle_entities=false omits those from the snapshot

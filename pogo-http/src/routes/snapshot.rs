@@ -1,4 +1,4 @@
-//! Handlers for `/v1/snapshot`: save, restore, and abandon a restore.
+//! Handlers for `/v1/snapshot`: save, restore, abandon a restore and accept a loss.
 
 use std::{
     convert::Infallible,
@@ -85,6 +85,12 @@ pub(crate) async fn restore(
 pub(crate) async fn abandon(State(api): State<Interface>) -> Result<Json<Value>, ApiError> {
     let abandoned = api.supervisor()?.abandon_restore().await?;
     Ok(Json(json!({"abandoned": abandoned})))
+}
+
+/// Accepts the reported losses of data.
+pub(crate) async fn accept_loss(State(api): State<Interface>) -> Result<Json<Value>, ApiError> {
+    let accepted = api.supervisor()?.accept_loss().await?;
+    Ok(Json(json!({"accepted": accepted})))
 }
 
 /// Stores an upload in a temporary file and verifies it.

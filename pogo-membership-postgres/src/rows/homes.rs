@@ -38,8 +38,8 @@ pub(super) async fn decide(
         }
         if !config.is_lossless && !config.accepts_lost_rows {
             return Err(needs(
-                "a server whose failovers lose no commit, because members cannot detect lost rows: declare that with \
-                 `lossless=yes` in the URL, or accept unreported losses with `accept_lost_rows=yes`",
+                "a server whose failovers lose no commit, because members cannot repair lost rows: declare that with \
+                 `lossless=yes` in the URL, or accept such losses with `accept_lost_rows=yes`",
             ));
         }
     }

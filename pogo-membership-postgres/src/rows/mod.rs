@@ -88,6 +88,8 @@ pub(crate) async fn execute(
     let (intent, response) = match &request {
         RowRequest::Homes(wishes) => return homes::decide(shared, wishes).await,
         RowRequest::RemoveHome(kind) => return homes::remove(shared, kind).await,
+        // The session answers this itself.
+        RowRequest::Loss { .. } => return Ok(RowResponse::Loss(None)),
         RowRequest::Load { ids, confirm } => {
             (Intent::Read, session.load(ids, *confirm, None).await)
         }

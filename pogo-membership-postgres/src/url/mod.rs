@@ -41,7 +41,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `new=yes` | Creates a missing schema, and initializes the fencing token epoch (first start only) |
 /// | `lossless=yes` | Declares that no failover loses a commit, which makes claims linearizable |
 /// | `accept_best_effort_claims=yes` | Allows strict children without `lossless=yes` |
-/// | `accept_lost_rows=yes` | Allows sharded kinds without `lossless=yes`. A failover can then lose their writes unreported |
+/// | `accept_lost_rows=yes` | Allows sharded kinds without `lossless=yes`. They keep running after a failover that loses writes, and the status reports the loss |
 /// | `ttl=15s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `password_file=FILE` | A file with only the password. Defaults to the password before `@`, then `POGO_POSTGRES_PASSWORD`, then `PGPASSWORD` |
 /// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |

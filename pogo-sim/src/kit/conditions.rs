@@ -101,7 +101,12 @@ impl Course<'_> {
                     None
                 }
                 Op::Store(
-                    StoreOp::Failover(_) | StoreOp::Wipe | StoreOp::Restore | StoreOp::Expire(_),
+                    StoreOp::Failover(_)
+                    | StoreOp::Wipe
+                    | StoreOp::WipeWithRows
+                    | StoreOp::Restore
+                    | StoreOp::RestoreWithRows
+                    | StoreOp::Expire(_),
                 )
                 | Op::ReplaceDisk { .. } => Some(began),
                 // The disk of this machine never returns.

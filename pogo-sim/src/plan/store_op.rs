@@ -48,6 +48,10 @@ pub enum StoreOp {
     Full(bool),
     /// Ends a member's session as its watchers would, whether or not it is alive. Does nothing if it holds a claim.
     Expel(MemberName),
+    /// Like [`Wipe`](Self::Wipe), but the rows of sharded entities are lost too.
+    WipeWithRows,
+    /// Like [`Restore`](Self::Restore), but the rows of sharded entities go back to the backup too.
+    RestoreWithRows,
 }
 
 impl fmt::Display for StoreOp {
@@ -74,6 +78,8 @@ impl fmt::Display for StoreOp {
             Self::Full(true) => f.write_str("full"),
             Self::Full(false) => f.write_str("room"),
             Self::Expel(member) => write!(f, "expel {member}"),
+            Self::WipeWithRows => f.write_str("wipe-with-rows"),
+            Self::RestoreWithRows => f.write_str("restore-with-rows"),
         }
     }
 }
@@ -103,6 +109,8 @@ impl StoreOp {
             "full" => Self::Full(true),
             "room" => Self::Full(false),
             "expel" => Self::Expel(words.id()?),
+            "wipe-with-rows" => Self::WipeWithRows,
+            "restore-with-rows" => Self::RestoreWithRows,
             other => return Err(PlanError::word(other)),
         })
     }
@@ -137,6 +145,8 @@ mod tests {
             StoreOp::Full(true),
             StoreOp::Full(false),
             StoreOp::Expel(m()),
+            StoreOp::WipeWithRows,
+            StoreOp::RestoreWithRows,
         ];
         for op in all.map(Op::Store) {
             assert_eq!(op.to_string().parse::<Op>().unwrap(), op);

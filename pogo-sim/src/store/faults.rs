@@ -324,6 +324,7 @@ impl StoreModel {
     /// Takes a backup of all data.
     pub fn back_up(&mut self) {
         self.faults.backup = Some(self.server.backup());
+        self.row_losses.backup.clone_from(&self.rows);
     }
 
     /// Restarts the server from the last backup. Returns `false`, and does nothing, if there is

@@ -211,6 +211,7 @@ impl StoreModel {
         let wall = joiner.wall;
         let metadata = joiner.metadata.clone();
 
+        self.detect_lost_rows(boot);
         self.raise_epoch(at, boot);
         if let Some((_, Some(former))) = self.server.member(&name) {
             self.server.revoke(at, former, DownReason::Replaced);

@@ -1,17 +1,63 @@
-//! The rows of sharded entities. They require a store that loses no data, so wipes and restores do not affect them.
+//! The rows of sharded entities. Only the faults in this module affect them.
+
+use std::collections::BTreeMap;
 
 use pogo_core::{
-    id::MemberId,
+    id::{BootId, MemberId},
     membership::{
         Answer, MembershipError,
-        rows::{RowChange, RowRequest},
+        rows::{Loss, RowChange, RowRequest},
     },
+    memory::RowTable,
+    store::row_loss::UnrecordedLoss,
     time::{Now, Timestamp, WallTime},
 };
 
-use super::{SessionId, StoreModel};
+use super::{NAME, SessionId, StoreModel, Strength};
+
+/// The state of the faults that lose rows.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RowLosses {
+    /// The rows at the last backup.
+    pub(super) backup: RowTable,
+    /// The latest store generation that has lost rows.
+    generation: Option<u64>,
+    unrecorded: BTreeMap<BootId, UnrecordedLoss>,
+}
 
 impl StoreModel {
+    /// Restarts the server without records and rows.
+    pub(crate) fn wipe_with_rows(&mut self, now: Timestamp) {
+        self.row_losses.generation = Some(self.server.generation);
+        self.rows = RowTable::default();
+        self.wipe(now);
+    }
+
+    /// Restarts the server from the last backup of its records and rows. Returns `false` if there is none.
+    pub(crate) fn restore_with_rows(&mut self, now: Timestamp) -> bool {
+        let generation = self.server.generation;
+        if !self.restore(now) {
+            return false;
+        }
+
+        self.row_losses.generation = Some(generation);
+        self.rows.clone_from(&self.row_losses.backup);
+        true
+    }
+
+    /// Lets a joining process detect a loss of rows since its last session. On a best-effort store, the operator accepts it.
+    pub(super) fn detect_lost_rows(&mut self, boot: BootId) {
+        let Some(known) = self.processes.get(&boot).and_then(|process| process.known.wrote) else {
+            return;
+        };
+
+        if Some(known.generation) <= self.row_losses.generation {
+            let is_accepted = self.config.strength == Strength::BestEffort;
+            let loss = Loss { generation: known.generation, is_accepted };
+            self.row_losses.unrecorded.entry(boot).or_default().detect(loss);
+        }
+    }
+
     pub(super) fn apply_to_rows(
         &mut self,
         at: Timestamp,
@@ -21,6 +67,11 @@ impl StoreModel {
     ) -> Answer {
         if !self.server.is_open(member, session) {
             return Answer::Failed(MembershipError::SessionEnded);
+        }
+
+        let unrecorded = self.row_losses.unrecorded.get_mut(&member.boot);
+        if let Some(response) = unrecorded.and_then(|loss| loss.intercept(NAME, request)) {
+            return response.map_or_else(Answer::Failed, Answer::Rows);
         }
 
         // The model has no wall clock, and members use their own.

@@ -158,6 +158,8 @@ fn operate(store: &mut StoreModel, now: Timestamp, op: &StoreOp) -> bool {
         StoreOp::Hang(member) => store.hang(member),
         StoreOp::Full(full) => store.set_full(now, *full),
         StoreOp::Expel(member) => store.expel(now, member),
+        StoreOp::WipeWithRows => store.wipe_with_rows(now),
+        StoreOp::RestoreWithRows => return store.restore_with_rows(now),
     }
-    matches!(op, StoreOp::Failover(_) | StoreOp::Wipe)
+    matches!(op, StoreOp::Failover(_) | StoreOp::Wipe | StoreOp::WipeWithRows)
 }

@@ -35,7 +35,7 @@ use crate::{
         },
         handle::supervisor::Supervisor,
         messages::notice::{HostNotice, Notice},
-        operations::{rows::sample, shards},
+        operations::{loss, rows::sample, shards},
     },
     shard::ShardArgs,
     spec::{ChildSpec, Shutdown},
@@ -141,7 +141,7 @@ impl RunTable {
         self.hosting =
             Hosting::new(supervisor.clone(), member, self.notices.clone(), seed).map(Box::new);
         if self.hosting.is_some() {
-            self.runtime.spawn(shards::maintain(supervisor.clone(), shards));
+            self.runtime.spawn(shards::maintain(supervisor.clone()));
         }
     }
 
@@ -260,6 +260,13 @@ impl RunTable {
 
     /// Executes a check, or an output for a run that has started. Returns any other output.
     pub(in crate::runtime) fn execute(&mut self, now: Timestamp, output: Output) -> Option<Output> {
+        if matches!(output, Output::Rejoin)
+            && self.registry.homes.has_rows()
+            && let Some(supervisor) = &self.supervisor
+        {
+            self.runtime.spawn(loss::record_after_rejoin(supervisor.clone()));
+        }
+
         // The driver passes a start back to this table.
         let is_start = matches!(output, Output::StartChild(_));
         let output = if is_start { output } else { self.offer_to_host(output)? };

@@ -68,12 +68,22 @@ impl<B> Supervisor<B> {
         stored: Option<Stamp>,
         value: Option<Bytes>,
     ) -> Result<bool, SnapshotError> {
+        self.replace_record(key(slot), stored, value).await
+    }
+
+    /// Like [`replace_deploy_record`](Self::replace_deploy_record), for any key.
+    pub(super) async fn replace_record(
+        &self,
+        key: Key,
+        stored: Option<Stamp>,
+        value: Option<Bytes>,
+    ) -> Result<bool, SnapshotError> {
         let now = self.clock().now().wall.as_millis();
         let hlc = stored.map_or(now, |it| now.max(it.version.hlc.saturating_add(1)));
         let version = Version::of(hlc, self.me().await?.id.boot, value.as_deref());
         let record = Record { stamp: Stamp { version, stage: Stage::Live }, value };
         let expect = stored.map_or(Expect::Absent, Expect::Exactly);
-        let puts = [Put { key: key(slot), record, expect }];
+        let puts = [Put { key, record, expect }];
         Ok(self.retrying(|| self.put_records(&puts)).await?.is_empty())
     }
 }

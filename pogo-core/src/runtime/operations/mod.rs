@@ -7,6 +7,7 @@ pub(super) mod apply;
 pub(super) mod declared;
 mod deploy_records;
 pub(super) mod list_sources;
+pub(super) mod loss;
 pub(super) mod mode_changes;
 pub(super) mod polled_list;
 pub(super) mod reachability;

@@ -42,7 +42,7 @@ pub(in crate::runtime) async fn admit(
     }
 
     let homes = if kinds.sharded().next().is_some() {
-        record_homes(member, count_on(backend)).await?
+        record_homes(member).await?
     } else if kinds.names().any(|it| kinds.is_unsharded_entity(it))
         // After an error, the member starts anyway. Its calls follow the shards.
         && let Ok(RowResponse::Homes(homes)) = member.ask_rows(RowRequest::Homes(Vec::new())).await
@@ -65,13 +65,21 @@ fn refusal(kind: &Kind, reason: &impl ToString) -> StartError {
     StartError::Sharding { kind: kind.clone(), reason: reason.to_string() }
 }
 
+/// Returns the homes that this member's sharded kinds get if the store has none.
+pub(super) fn own_homes<B>(member: &Supervisor<B>) -> Vec<Home> {
+    let Some(new_count) = member.homes().new_count() else { return Vec::new() };
+
+    let home = |kind: &Kind| {
+        // The specs of the shards can outlast a home that the store has lost.
+        let shards = member.homes().count_of(kind).unwrap_or(new_count);
+        Home { kind: kind.clone(), shards }
+    };
+    member.inner.kinds.sharded().map(|(kind, _)| home(kind)).collect()
+}
+
 /// Makes rows the home of this member's sharded kinds, and returns all homes. This is idempotent.
-async fn record_homes(
-    member: &Supervisor<()>,
-    shards: NonZeroU16,
-) -> Result<Vec<Home>, StartError> {
-    let kinds = member.inner.kinds.sharded();
-    let wishes: Vec<_> = kinds.map(|(kind, _)| Home { kind: kind.clone(), shards }).collect();
+async fn record_homes(member: &Supervisor<()>) -> Result<Vec<Home>, StartError> {
+    let wishes = own_homes(member);
     let Some(first) = wishes.first().map(|it| &it.kind) else { return Ok(Vec::new()) };
 
     let known = member.sharded_kinds().await.map_err(|it| refusal(first, &it))?;
@@ -86,21 +94,23 @@ async fn record_homes(
         }
     }
 
+    // A new home would hide that the store has lost the old one.
+    member.record_loss().await.map_err(|error| refusal(first, &error))?;
+
     // A home stays until its retirement, so a member that will be refused must not record one.
     let stored = member.put_homes(&[]).await.map_err(|it| refusal(first, &it))?;
     check_unsharded_kinds(member, &stored)?;
 
     let homes = member.put_homes(&wishes).await.map_err(|it| refusal(first, &it))?;
+    member.close_lost_kinds().await.map_err(|error| refusal(first, &error))?;
+
     let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or move them to rows with a snapshot";
     let skipped = wishes.iter().find(|wish| homes.iter().all(|it| it.kind != wish.kind));
     skipped.map_or(Ok(homes), |it| Err(refusal(&it.kind, &reason)))
 }
 
 /// Keeps the homes and the shards of this member's kinds in place until it stops, and expires their forks. This calls `Entity::configure`.
-pub(in crate::runtime) async fn maintain(
-    member: Supervisor<()>,
-    shards: NonZeroU16,
-) -> Result<(), Stopped> {
+pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), Stopped> {
     let mut session: Option<MemberId> = None;
     let mut homes = Vec::new();
     let mut specs = Vec::new();
@@ -111,7 +121,7 @@ pub(in crate::runtime) async fn maintain(
     loop {
         let current = member.read(move |node| node.me().cloned()).await?;
         if session != current || session.is_none() {
-            match record_homes(&member, shards).await {
+            match record_homes(&member).await {
                 Ok(stored) => {
                     homes = stored;
                     specs = specs_of(&member, &homes);

@@ -17,11 +17,11 @@ use super::{
 };
 use crate::{
     id::{BootId, ClusterName, Scope},
-    membership::{Join, MembershipError},
+    membership::{Join, MembershipError, rows::Loss},
     mutant::is_mutated,
     store::{
         EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, lock,
-        next_epoch,
+        next_epoch, row_loss::UnrecordedLoss,
     },
     time::WallTime,
 };
@@ -35,6 +35,7 @@ pub(super) struct RetainedState {
     pub(super) known: KnownState,
     /// The label of the latest log entry received.
     pub(super) label: Option<String>,
+    pub(super) loss: UnrecordedLoss,
 }
 
 type BySupervisor<T> = BTreeMap<(ClusterName, Scope, BootId), T>;
@@ -79,6 +80,16 @@ impl Evidence {
         let is_another = labels.is_some_and(|(stored, known)| stored != known)
             && !is_mutated("reused entry number hides a loss");
         self.newest < memory.known.revision || is_another || self.lacks_witness
+    }
+
+    /// Returns the number of the known generation if it has lost writes. A new epoch also ends a generation, but loses none.
+    fn lost_generation(&self, memory: &RetainedState) -> Option<u64> {
+        let (known, _) = memory.known.life?;
+        let is_new_store = self
+            .decode_generation()
+            .is_none_or(|stored| stored.after.is_none() && stored.number != known.number);
+
+        (is_new_store || self.is_older_than(memory)).then_some(known.number)
     }
 }
 
@@ -131,9 +142,10 @@ pub(super) async fn confirmed<'a, S: SessionRequests, T: Send + 'a>(
 pub(super) async fn enter<S: LogStore>(
     store: &S,
     connection: &S::Connection,
-    memory: &RetainedState,
+    retained: &Mutex<RetainedState>,
     now: WallTime,
 ) -> Result<JoinedGeneration, MembershipError> {
+    let memory = &lock(retained).clone();
     let known = &memory.known;
     let first = store.is_new().then(|| first_epoch(now));
     let mut rolled_back = false;
@@ -141,6 +153,10 @@ pub(super) async fn enter<S: LogStore>(
         let stored = store.read_generation(connection, known).await.map_err(read_error)?;
         let generation = stored.decode_generation();
         let is_older = stored.is_older_than(memory);
+        if let Some(generation) = stored.lost_generation(memory) {
+            lock(retained).loss.detect(Loss { generation, is_accepted: store.accepts_lost_rows() });
+        }
+
         rolled_back |= known.has_lost(generation, is_older);
         let Some(next) = known.next(generation, is_older, first) else {
             return Ok(JoinedGeneration::new(generation, NO_CLUSTER_ID, rolled_back));

@@ -49,6 +49,11 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
     /// Returns whether the operator has declared the store new.
     fn is_new(&self) -> bool;
 
+    /// Returns whether sharded kinds keep running after a loss of their latest writes.
+    fn accepts_lost_rows(&self) -> bool {
+        false
+    }
+
     /// Returns whether the session must track the total size of the shared records.
     fn tracks_size(&self) -> bool {
         false

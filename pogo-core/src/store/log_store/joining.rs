@@ -84,8 +84,7 @@ pub async fn join<S: SessionRequests>(
     // Do not start a generation or take a name on an isolated primary.
     store.replicate(&connection).await.map_err(read_error)?;
     let memory = retained.of(join);
-    let known = lock(&memory).clone();
-    let entered = generation::enter(&store, &connection, &known, join.clock.now().wall).await?;
+    let entered = generation::enter(&store, &connection, &memory, join.clock.now().wall).await?;
     let attempt = Attempt { store, join, memory, connection: Arc::new(connection), entered };
     let registration = attempt.register(progress).await?;
     let me = &registration.info.id;

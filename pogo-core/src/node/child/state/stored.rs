@@ -194,6 +194,15 @@ impl Child {
             .then(|| STATE_IS_UNDECODABLE.to_owned())
     }
 
+    /// Returns whether the backend has gone back to an ancestor of a lost checkpoint, and no operator has accepted that.
+    pub(in crate::node) fn is_rolled_back(&self) -> bool {
+        let Some((replica, (spec, _))) = self.stored().replica().zip(self.live_spec()) else {
+            return false;
+        };
+        replica.is_lost(self.life(), &spec.kind)
+            && replica.rolled_back_from(self.life(), &spec.kind).is_some()
+    }
+
     /// Returns the sequence number of a lost checkpoint that neither the state record nor the spec record shows.
     pub(in crate::node) fn unannounced_loss(&self) -> Option<StateSequence> {
         let replica = self.stored().replica()?;

@@ -83,6 +83,11 @@ impl Inspect<'_> {
         children.map(|(id, it)| (id.clone(), it.stored().has_state())).collect()
     }
 
+    /// Returns whether the stored checkpoint of an entity is older than one that the backend has lost. A save cannot see that.
+    pub(crate) fn has_rolled_back_entity(self) -> bool {
+        self.node().children.iter().any(|(id, child)| child.is_rolled_back() && self.is_entity(id))
+    }
+
     /// Returns the number of children that should run and have an instance, apart from shards.
     pub(crate) fn count_held(self) -> usize {
         self.node()

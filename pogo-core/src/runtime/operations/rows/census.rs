@@ -36,7 +36,7 @@ pub struct ShardedKind {
     pub forks: u64,
     /// The entities whose alarm or retry is more than a minute late, or whose outbox waits behind those of other entities.
     pub overdue: u64,
-    /// Whether a restore keeps all entities from running.
+    /// Whether a restore or a loss of data keeps all entities from running.
     pub is_closed: bool,
     /// The number of shards.
     pub shards: u16,

@@ -121,7 +121,7 @@ impl<B> Supervisor<B> {
             let mut rows = self.retrying(load).await?.into_iter();
             let loaded = rows.next().ok_or_else(mismatch)?;
             if loaded.is_closed {
-                let reason = "a restore of its kind has not finished; see `pogo status`";
+                let reason = "a restore of its kind has not finished, or the store has lost data; see `pogo status`";
                 return Err(EditError::NotApplied(unavailable(reason).into()));
             }
 

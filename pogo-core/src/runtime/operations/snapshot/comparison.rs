@@ -90,7 +90,7 @@ const fn has_halved(value: usize, earlier: usize) -> bool {
 const fn recorded_loss(new: &SnapshotSummary, earlier: &SnapshotSummary) -> Option<&'static str> {
     // Scheduled saves must not add a copy each while one restore stays unfinished.
     if new.during_restore && (!earlier.during_restore || new.children < earlier.children) {
-        Some("a restore has not finished")
+        Some("a restore has not finished, or the store has lost data")
     } else if new.missing_state > earlier.missing_state {
         Some("checkpoints are missing")
     } else if new.children == 0 && (earlier.children > 0 || (new.ended == 0 && earlier.ended > 0)) {

@@ -22,7 +22,12 @@ use crate::{
         is_entity_state,
     },
     record::Record,
-    runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
+    runtime::{
+        error::Stopped,
+        handle::supervisor::Supervisor,
+        messages::command::Command,
+        operations::loss::{self, LossRecord},
+    },
 };
 
 /// How often a dump is begun before the save reads one child after another.
@@ -58,6 +63,7 @@ struct Pages {
     cordons: BTreeMap<MemberName, Record>,
     sets: BTreeMap<SetName, Record>,
     has_marker: bool,
+    has_loss: bool,
 }
 
 /// Why an attempt has failed.
@@ -165,6 +171,7 @@ impl Pages {
             cordons: BTreeMap::new(),
             sets: BTreeMap::new(),
             has_marker: false,
+            has_loss: false,
         };
         let mut cursor = None;
         loop {
@@ -202,6 +209,9 @@ impl Pages {
                 Some(SavedKey::Set(name)) => {
                     set(&mut self.sets, name, record.filter(|it| it.value.is_some()));
                 }
+                None if key.as_str() == loss::KEY => {
+                    self.has_loss = !LossRecord::decode(record.as_ref()).kinds.is_empty();
+                }
                 None if key.as_str() == marker::KEY => {
                     self.has_marker = record.is_some_and(|it| it.value.is_some());
                 }
@@ -227,7 +237,7 @@ impl Pages {
     }
 
     fn finish(mut self, plan: DumpPlan, outline: &mut ClusterSnapshot) -> Dump {
-        if self.has_marker {
+        if self.has_marker || self.has_loss {
             outline.coverage = Coverage::DuringRestore;
         }
         outline.cordons = self.cordons.into_iter().collect();

@@ -13,6 +13,7 @@ mod merge;
 mod overwrite;
 mod quorum;
 mod recreated;
+mod repair;
 pub(in crate::runtime) mod restore;
 mod revival;
 mod row_dump;

@@ -154,6 +154,9 @@ impl<B> Supervisor<B> {
     /// kinds without entities, unless it continues an interrupted restore or has the option `overwrite`. Their entities do not
     /// run until the restore has finished. A selection inserts the rows that are missing, and skips those that differ.
     ///
+    /// A whole snapshot also opens the kinds that a [loss of data](Self::data_losses) has closed. It leaves their remaining rows
+    /// alone. If lost entities are restored beside others from another time, the loss is reported until it is accepted.
+    ///
     /// # Order and conflicts
     ///
     /// A restore checks the whole file first. It changes nothing if the file is damaged or a child cannot run: its
@@ -245,6 +248,10 @@ impl<B> Supervisor<B> {
         let mut report = RestoreReport { total, from_scope, ..Default::default() };
         progress(&report);
 
+        let may_repair = !options.dry_run && outline.coverage == Coverage::Whole;
+        if may_repair {
+            Box::pin(target.begin_repair(rows, children, &source)).await?;
+        }
         if !options.dry_run {
             rows.prepare(&target.member).await?;
         }
@@ -273,6 +280,9 @@ impl<B> Supervisor<B> {
         };
         let report = merge.run(progress).await?;
 
+        if may_repair {
+            self.finish_repair(rows, &report.recreated).await?;
+        }
         if let Some(version) = marker {
             target.unmark(&unfinished, version).await?;
             // This is last, so that a repetition after a crash never meets rows that have changed.

@@ -33,7 +33,7 @@ pub(super) struct RowTargets {
     pub(super) is_bulk: bool,
 }
 
-fn kind_of(id: &ChildId) -> &str {
+pub(super) fn kind_of(id: &ChildId) -> &str {
     id.as_str().split_once('/').map_or("", |(kind, _)| kind)
 }
 
@@ -55,6 +55,7 @@ impl RowTargets {
         options: RestoreOptions,
     ) -> Result<(Self, Vec<IndexedChild>), SnapshotError> {
         member.retrying(|| member.check_synced()).await?;
+        member.retrying(|| member.record_loss()).await?;
         let mut homes = member.stored_homes().await?;
 
         let mut new_homes = Vec::new();
@@ -122,7 +123,7 @@ impl RowTargets {
             return Ok(());
         }
 
-        // A closed kind has only the rows of an earlier attempt.
+        // A closed kind has only the rows of an earlier attempt, or those that a loss of data has left.
         let closed = member.closed_kinds().await?;
         for kind in self.homes.keys().filter(|it| !closed.contains(it)) {
             let query = PageQuery { with_values: false, ..PageQuery::new(kind.clone(), 1) };
@@ -184,9 +185,7 @@ impl RowTargets {
         }
 
         if self.is_bulk && !self.homes.is_empty() && !is_mutated("restore closes no kind") {
-            let mut kinds = member.closed_kinds().await?;
-            kinds.extend(self.homes.keys().cloned());
-            member.retrying(|| member.ask_rows(RowRequest::Close(kinds.clone()))).await?;
+            member.close_kinds(self.homes.keys().cloned().collect()).await?;
         }
         Ok(())
     }
@@ -213,13 +212,28 @@ impl<B> Supervisor<B> {
         Ok(kinds.filter(|it| it.is_closed).map(|it| it.home.kind).collect())
     }
 
-    /// Lets the entities of all kinds run again. Returns whether any kind was closed.
-    pub(super) async fn open_kinds(&self) -> Result<bool, SnapshotError> {
-        if self.closed_kinds().await?.is_empty() {
+    /// Keeps the entities of these kinds from running, in addition to those that are closed already.
+    pub(in crate::runtime::operations) async fn close_kinds(
+        &self,
+        mut kinds: Vec<Kind>,
+    ) -> Result<(), SnapshotError> {
+        kinds.extend(self.closed_kinds().await?);
+        self.retrying(|| self.ask_rows(RowRequest::Close(kinds.clone()))).await.map(drop)
+    }
+
+    /// Opens all kinds, except those that a loss of data keeps closed. Returns whether it has opened any.
+    pub(in crate::runtime::operations) async fn open_kinds(&self) -> Result<bool, SnapshotError> {
+        let closed = self.closed_kinds().await?;
+        if closed.is_empty() {
             return Ok(false);
         }
 
-        self.retrying(|| self.ask_rows(RowRequest::Close(Vec::new()))).await?;
+        let lost = self.loss_record().await?.closed_kinds();
+        if closed.iter().all(|kind| lost.contains(kind)) {
+            return Ok(false);
+        }
+
+        self.retrying(|| self.ask_rows(RowRequest::Close(lost.clone()))).await?;
         Ok(true)
     }
 }

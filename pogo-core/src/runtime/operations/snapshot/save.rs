@@ -10,7 +10,8 @@ use crate::{
     runtime::handle::supervisor::Supervisor,
 };
 
-const DURING_RESTORE: &str = "a restore has not finished; see `pogo status`";
+const DURING_RESTORE: &str =
+    "a restore has not finished, or the store has lost data; see `pogo status`";
 
 /// # Save a snapshot
 impl<B> Supervisor<B> {
@@ -38,7 +39,7 @@ impl<B> Supervisor<B> {
     /// Children keep running. The snapshot is *exact*: it has all records as of one instant, so a restore neither loses nor
     /// repeats a message between entities. If the backend cannot provide that, the children are read one after another, and
     /// [`why_inexact`](ClusterSnapshot::why_inexact) returns the reason. It also does if entities can fork, or if a restore is
-    /// [unfinished](Self::unfinished_restore).
+    /// [unfinished](Self::unfinished_restore), or after a [loss of data](Self::data_losses).
     ///
     /// To include the state that children hand over when they stop, shut down all other members
     /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
@@ -103,6 +104,9 @@ impl<B> Supervisor<B> {
     )]
     pub(super) async fn new_outline(&self) -> Result<ClusterSnapshot, SnapshotError> {
         self.retrying(|| self.check_synced()).await?;
+        self.retrying(|| self.record_loss()).await?;
+        let is_rolled_back = self.read(|node| node.has_rolled_back_entity()).await?;
+
         Ok(ClusterSnapshot {
             epoch: None,
             running: self.read(|node| node.count_held()).await?,
@@ -111,7 +115,7 @@ impl<B> Supervisor<B> {
             sets: Vec::new(),
             alarms: self.read(|node| node.alarm_records()).await?,
             origin: None,
-            coverage: Coverage::Whole,
+            coverage: if is_rolled_back { Coverage::DuringRestore } else { Coverage::Whole },
             homes: Vec::new(),
             rows: Vec::new(),
         })

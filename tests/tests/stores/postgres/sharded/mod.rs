@@ -1,5 +1,7 @@
 //! Backups and erasure of sharded entities, with complete members.
 
+mod recovery;
+
 use std::{
     io::Cursor,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},

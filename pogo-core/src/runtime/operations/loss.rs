@@ -1,0 +1,254 @@
+//! Records a known loss of data, and keeps sharded kinds closed until an operator restores them or accepts it (R51).
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{rows::mismatch, shards::own_homes, snapshot::SnapshotError};
+use crate::{
+    LOG,
+    id::Kind,
+    membership::{
+        Guarantee,
+        rows::{Loss, RowRequest, RowResponse},
+    },
+    mutant::is_mutated,
+    record::{Key, Record, Stamp},
+    runtime::{handle::supervisor::Supervisor, messages::command::Command},
+};
+
+/// The key of the record. Older releases ignore the keys under `deploy/`.
+pub(super) const KEY: &str = "deploy/loss";
+/// The record names this many of the latest losses.
+const REMEMBERED_LOSSES: usize = 16;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// What a loss means for the entities of one kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Consequence {
+    /// They do not run.
+    Closed,
+    /// They run, but a restore has combined two instants.
+    Mixed,
+    /// They run with what the store has kept.
+    #[serde(other)]
+    RolledBack,
+}
+
+/// The losses of a scope.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct LossRecord {
+    /// The store generations that have lost data, so that a member that returns late does not report its loss again.
+    generations: Vec<u64>,
+    /// The affected kinds. It is empty once the loss is repaired or accepted.
+    pub(super) kinds: BTreeMap<Kind, Consequence>,
+    /// Whether the restore that has begun since the loss leaves only the snapshot's instant. `None` if none has begun.
+    pub(super) is_restore_exact: Option<bool>,
+}
+
+impl LossRecord {
+    pub(super) fn decode(record: Option<&Record>) -> Self {
+        let value = record.and_then(|record| record.value.as_ref());
+        value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn closed_kinds(&self) -> Vec<Kind> {
+        let closed = self.kinds.iter().filter(|(_, state)| **state == Consequence::Closed);
+        closed.map(|(kind, _)| kind.clone()).collect()
+    }
+
+    fn add(&mut self, generation: u64, kinds: &BTreeMap<Kind, Consequence>) {
+        if kinds.is_empty() || self.generations.contains(&generation) {
+            return;
+        }
+
+        self.generations.insert(0, generation);
+        self.generations.truncate(REMEMBERED_LOSSES);
+        self.is_restore_exact = None;
+
+        let closed = self.closed_kinds();
+        let others = kinds.iter().filter(|(kind, _)| !closed.contains(kind));
+        self.kinds.extend(others.map(|(kind, consequence)| (kind.clone(), *consequence)));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.kinds.clear();
+        self.is_restore_exact = None;
+    }
+}
+
+/// A kind whose entities are affected by a loss of data in the store. Its `Display` has the consequence and the remedy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataLoss {
+    kind: Kind,
+    consequence: Consequence,
+}
+
+impl DataLoss {
+    /// Returns the kind.
+    pub const fn kind(&self) -> &Kind {
+        &self.kind
+    }
+
+    /// Returns whether the loss keeps the kind's entities from running.
+    pub fn is_closed(&self) -> bool {
+        self.consequence == Consequence::Closed
+    }
+}
+
+impl fmt::Display for DataLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.consequence {
+            Consequence::Closed => {
+                "the store has lost data, so its entities do not run; restore them with `pogo snapshot restore FILE`, or \
+                 continue with what is left"
+            }
+            Consequence::RolledBack => {
+                "the store has lost recent writes, so a message can be lost or applied twice; check rules such as totals, \
+                 and then acknowledge the loss"
+            }
+            Consequence::Mixed => {
+                "a restore has combined lost entities with others from another time, so a message can be lost or applied \
+                 twice; check rules such as totals, and then acknowledge the loss"
+            }
+        })?;
+        f.write_str(" with `pogo snapshot restore --accept-loss`")
+    }
+}
+
+/// # Lost data
+impl<B> Supervisor<B> {
+    /// Returns the kinds that are affected by a loss of data in the store, until it is repaired or [accepted](Self::accept_loss).
+    ///
+    /// Only a member that was running before a loss can detect it. It then records the loss for all members.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped or is disconnected, or if a request fails.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn data_losses(&self) -> Result<Vec<DataLoss>, SnapshotError> {
+        if self.check_synced().await?.claims == Guarantee::None {
+            return Ok(Vec::new());
+        }
+        self.record_loss().await?;
+
+        let stored = self.get_records(vec![Key::new(KEY)]).await?.pop().flatten();
+        let kinds = LossRecord::decode(stored.as_ref()).kinds.into_iter();
+        Ok(kinds.map(|(kind, consequence)| DataLoss { kind, consequence }).collect())
+    }
+
+    /// Accepts the [reported losses](Self::data_losses), and returns their kinds. Closed kinds run again with the rows that
+    /// the store has, and their lost entities start empty. A kind stays closed if its restore is unfinished.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a request keeps failing for 30 s.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the loss may or may not be accepted. Repeat the call.
+    pub async fn accept_loss(&self) -> Result<Vec<Kind>, SnapshotError> {
+        self.retrying(|| self.record_loss()).await?;
+
+        let before = self.change_loss_record(LossRecord::clear).await?;
+        if self.unfinished_restore().await?.is_none() {
+            self.open_kinds().await?;
+        }
+        Ok(before.kinds.into_keys().collect())
+    }
+
+    /// Records the loss that this process has detected, if any. Until then, its backend refuses to serve rows.
+    pub(super) async fn record_loss(&self) -> Result<(), SnapshotError> {
+        if !self.homes().has_rows() {
+            return Ok(());
+        }
+
+        let mut recorded = None;
+        while let Some(loss) = self.unrecorded_loss(recorded).await? {
+            let kinds = self.affected_kinds(loss).await?;
+            if !is_mutated("loss closes no kind") {
+                self.change_loss_record(|record| record.add(loss.generation, &kinds)).await?;
+            }
+
+            // Only a kind with a home can be closed. Without one, reads would find no entities.
+            self.put_homes(&own_homes(self)).await?;
+            self.close_lost_kinds().await?;
+            recorded = Some(loss);
+        }
+        Ok(())
+    }
+
+    async fn unrecorded_loss(&self, recorded: Option<Loss>) -> Result<Option<Loss>, SnapshotError> {
+        let response = self.ask_rows(RowRequest::Loss { recorded }).await?;
+        if let RowResponse::Loss(loss) = response { Ok(loss) } else { Err(mismatch()) }
+    }
+
+    async fn affected_kinds(
+        &self,
+        loss: Loss,
+    ) -> Result<BTreeMap<Kind, Consequence>, SnapshotError> {
+        // A kind without a home has lost all its rows. That is more than the operator has accepted.
+        let own = own_homes(self).into_iter().map(|home| home.kind);
+        let known = self.homes().sharded_kinds().into_iter().chain(own);
+        let mut kinds: BTreeMap<_, _> = known.map(|kind| (kind, Consequence::Closed)).collect();
+
+        let consequence =
+            if loss.is_accepted { Consequence::RolledBack } else { Consequence::Closed };
+        kinds.extend(self.stored_homes().await?.into_iter().map(|home| (home.kind, consequence)));
+        Ok(kinds)
+    }
+
+    /// Closes the kinds that the record names as closed. The member that has written it may have crashed before this step.
+    pub(super) async fn close_lost_kinds(&self) -> Result<(), SnapshotError> {
+        let lost = self.loss_record().await?.closed_kinds();
+        if lost.is_empty() || self.stored_homes().await?.is_empty() {
+            return Ok(());
+        }
+
+        tracing::warn!(target: LOG, kinds = ?lost, "sharded kinds are closed, because the store has lost data; see `pogo status`");
+        self.close_kinds(lost).await
+    }
+
+    pub(super) async fn loss_record(&self) -> Result<LossRecord, SnapshotError> {
+        Ok(self.read_loss_record().await?.1)
+    }
+
+    async fn read_loss_record(&self) -> Result<(Option<Stamp>, LossRecord), SnapshotError> {
+        let stored = self.retrying(|| self.get_records(vec![Key::new(KEY)])).await?.pop().flatten();
+        Ok((stored.as_ref().map(|record| record.stamp), LossRecord::decode(stored.as_ref())))
+    }
+
+    /// Applies `change` with a compare-and-set, and returns the previous record.
+    pub(super) async fn change_loss_record(
+        &self,
+        change: impl Fn(&mut LossRecord),
+    ) -> Result<LossRecord, SnapshotError> {
+        loop {
+            let (stamp, before) = self.read_loss_record().await?;
+            let mut after = before.clone();
+            change(&mut after);
+
+            let value = Bytes::from(serde_json::to_vec(&after).unwrap_or_default());
+            if after == before || self.replace_record(Key::new(KEY), stamp, Some(value)).await? {
+                return Ok(before);
+            }
+        }
+    }
+}
+
+/// Waits for the member's next session, and records the loss that its join has detected, if any.
+pub(in crate::runtime) async fn record_after_rejoin(member: Supervisor<()>) {
+    let record = || async {
+        member.check_synced().await?;
+        member.record_loss().await
+    };
+
+    while let Err(SnapshotError::Backend(error)) = member.retrying(record).await {
+        tracing::debug!(target: LOG, %error, "a loss of data cannot be recorded yet");
+        if member.inner.ask(|reply| Command::Sleep(RETRY_DELAY, reply)).await.is_err() {
+            return;
+        }
+    }
+}

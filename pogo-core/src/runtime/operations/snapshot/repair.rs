@@ -1,0 +1,146 @@
+//! Decides whether the restore of a whole snapshot repairs a loss of data, or combines two instants (R51).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    SnapshotError, batches,
+    file::IndexedChild,
+    row_targets::{RowTargets, kind_of},
+    source::Source,
+    target::Target,
+};
+use crate::{
+    id::{ChildId, Kind},
+    membership::Guarantee,
+    node::features::snapshot::{is_runnable, state_json},
+    runtime::{
+        handle::supervisor::Supervisor,
+        operations::loss::{Consequence, LossRecord},
+    },
+};
+
+/// The unsharded entities of the cluster, compared with those of the snapshot.
+#[derive(Default)]
+struct Comparison {
+    /// The kinds of the entities whose checkpoint is missing or older.
+    lost: BTreeSet<Kind>,
+    /// Whether an entity keeps a state that the snapshot does not have.
+    has_others: bool,
+}
+
+impl Target {
+    /// Records what the restore will make of a loss. This precedes its first write, because restored entities soon change.
+    pub(super) async fn begin_repair(
+        &self,
+        rows: &RowTargets,
+        children: &[IndexedChild],
+        source: &Source,
+    ) -> Result<(), SnapshotError> {
+        let member = &self.member;
+        if self.capabilities.claims == Guarantee::None {
+            return Ok(());
+        }
+
+        let record = member.loss_record().await?;
+        let is_continued = member.unfinished_restore().await?.is_some();
+        if is_continued && (record.kinds.is_empty() || record.is_restore_exact.is_some()) {
+            return Ok(());
+        }
+
+        // A file without any of the lost kinds may have been saved after the loss.
+        let repairs_rows = rows.homes.keys().any(|kind| record.kinds.contains_key(kind));
+        let Comparison { lost, has_others } = self.compare(children, source).await?;
+        if !repairs_rows && lost.is_empty() {
+            return Ok(());
+        }
+
+        let is_exact = !has_others && !member.has_sharded_entities().await?;
+        let mixed: BTreeMap<_, _> =
+            lost.into_iter().filter(|_| !is_exact).map(|kind| (kind, Consequence::Mixed)).collect();
+
+        let begin = |record: &mut LossRecord| {
+            record.kinds.extend(mixed.clone());
+            record.is_restore_exact = repairs_rows.then_some(is_exact);
+        };
+        member.change_loss_record(begin).await.map(drop)
+    }
+
+    async fn compare(
+        &self,
+        children: &[IndexedChild],
+        source: &Source,
+    ) -> Result<Comparison, SnapshotError> {
+        let entities: Vec<_> = children.iter().filter(|child| child.entity.is_some()).collect();
+        let saved: BTreeSet<_> = entities.iter().map(|child| child.stateless.id.clone()).collect();
+
+        let (known, has_others) = self
+            .member
+            .read(move |node| {
+                let ids = node.recorded_children().into_iter();
+                let (known, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                    ids.partition(|(id, _)| saved.contains(id));
+                (known, others.iter().any(|(id, has_state)| *has_state && node.is_entity(id)))
+            })
+            .await?;
+        let mut comparison = Comparison { has_others, ..Comparison::default() };
+
+        let shared = entities.into_iter().filter(|child| known.contains_key(&child.stateless.id));
+        let shared: Vec<_> = shared.cloned().collect();
+        let now = self.member.clock().now().wall;
+
+        for batch in batches(&shared, |child| child.has_state) {
+            let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
+            let stored = self.get_children(&ids).await?;
+
+            for (saved, stored) in source.children(batch.to_vec()).await?.iter().zip(stored) {
+                let plan = saved.plan(&stored, false, false, now);
+                if plan.state.is_none() {
+                    let current = stored.state.as_ref().and_then(state_json);
+                    comparison.has_others |= current != saved.saved_state();
+                } else if plan.fork.is_none() && stored.spec.as_ref().is_some_and(is_runnable) {
+                    comparison.lost.extend(saved.entity().map(|entity| entity.kind));
+                }
+            }
+        }
+        Ok(comparison)
+    }
+}
+
+impl<B> Supervisor<B> {
+    async fn has_sharded_entities(&self) -> Result<bool, SnapshotError> {
+        if self.stored_homes().await?.is_empty() {
+            return Ok(false);
+        }
+        Ok(self.retrying(|| self.census()).await?.iter().any(|census| census.rows > 0))
+    }
+
+    /// Lets the kinds open, unless data was lost again during the restore. Only an exact restore also ends the report.
+    ///
+    /// A row in `recreated` was written just before its kind was closed. Unlike a child, it has no fork that the status shows.
+    pub(super) async fn finish_repair(
+        &self,
+        rows: &RowTargets,
+        recreated: &[ChildId],
+    ) -> Result<(), SnapshotError> {
+        let is_incomplete = |kind: &&Kind| recreated.iter().any(|id| kind_of(id) == kind.as_str());
+        let incomplete: Vec<_> = rows.homes.keys().filter(is_incomplete).collect();
+
+        let finish = |record: &mut LossRecord| {
+            match record.is_restore_exact.take() {
+                Some(true) => record.clear(),
+                Some(false) => {
+                    record.kinds.values_mut().for_each(|kind| *kind = Consequence::Mixed)
+                }
+                None => {}
+            }
+            for &kind in &incomplete {
+                record.kinds.entry(kind.clone()).or_insert(Consequence::Mixed);
+            }
+        };
+
+        if self.retrying(|| self.check_synced()).await?.claims != Guarantee::None {
+            self.change_loss_record(finish).await?;
+        }
+        Ok(())
+    }
+}
