@@ -6,7 +6,7 @@ use pogo_core::{
     membership::MembershipError,
     node::StateSummary,
     record::{Key, Record, Stamp},
-    store::{FeedRecord, StoredRecord, Table, Write, decode, encode},
+    store::{BatchSize, FeedRecord, StoredRecord, Table, Write, decode, encode},
 };
 
 use crate::{
@@ -20,6 +20,9 @@ use crate::{
 pub(crate) const MAX_BATCH: usize = 100;
 /// Maximum request size in bytes. etcd allows 1.5 MiB.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1_200 * 1024;
+pub(crate) const MAX_READ: BatchSize = BatchSize::items(MAX_BATCH);
+/// Only the bytes bound a write, because they include an [overhead](write_overhead) for each record.
+pub(crate) const MAX_WRITE: BatchSize = BatchSize { items: usize::MAX, bytes: MAX_REQUEST_BYTES };
 
 /// An upper bound on the bytes that one operation needs besides its key prefix and value.
 const OPERATION_BYTES: usize = 550;
@@ -40,6 +43,14 @@ pub(crate) fn fitting(sizes: impl Iterator<Item = usize>) -> (usize, usize) {
         size += one;
     }
     (count, size)
+}
+
+/// Returns the bytes that a write needs besides its value.
+///
+/// Each write sends its key up to five times. At most seven groups fit, so the request also stays within etcd's limit of 128
+/// operations along any path of nested transactions.
+fn write_overhead(keys: &Keys) -> usize {
+    5 * (keys.scope().len() + OPERATION_BYTES) + MAX_MIRROR_BYTES
 }
 
 fn stored_record(kv: Option<&KeyValue>) -> StoredRecord {
@@ -108,24 +119,18 @@ impl Table for Shared {
 
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
         let mut records = Vec::with_capacity(keys.len());
-        for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
+        for (keys, bytes) in self.sizes.split(keys, self.read_limit.get().items) {
             let reads: Vec<_> = keys.iter().map(|key| (self.keys.shared(key), None)).collect();
-            let found = self.get_each(&reads, bytes).await?;
+            let read = self.get_each(&reads, bytes);
+            let found = self.read_limit.measure(BatchSize::items(keys.len()), read).await?;
             records.extend(found.iter().map(|it| stored_record(it.as_ref())));
         }
         Ok(records)
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
-        // Each write sends its key up to five times. At most seven groups fit, so the request also stays
-        // within etcd's limit of 128 operations along any path of nested transactions.
-        let overhead = 5 * (self.keys.scope().len() + OPERATION_BYTES) + MAX_MIRROR_BYTES;
-        let mut total = 0;
-        let fits = |size: &usize| {
-            total += size + overhead;
-            total <= MAX_REQUEST_BYTES
-        };
-        sizes.take_while(fits).count().max(1)
+        let overhead = write_overhead(&self.keys);
+        self.write_limit.get().fitting(sizes.map(|size| size + overhead))
     }
 
     async fn write(
@@ -150,7 +155,11 @@ impl Table for Shared {
         let bytes: usize = writes.iter().map(|write| write.value.len()).sum();
         let size = bytes + writes.len() * OPERATION_BYTES;
         let operations = groups.into_iter().map(operation).collect();
-        let changed = match self.change_values(Vec::new(), operations, size, bytes).await {
+
+        let overhead = write_overhead(&self.keys);
+        let sent = BatchSize::of(writes.iter().map(|write| write.value.len() + overhead));
+        let change = self.change_values(Vec::new(), operations, size, bytes);
+        let changed = match self.write_limit.measure(sent, change).await {
             Err(error) if is_response_of_full_store(&error) => {
                 return read_outcomes(self, writes).await.ok_or(error);
             }

@@ -14,7 +14,7 @@ use pogo_core::{
     membership::{MemberInfo, MembershipError, Storage, holds::HoldDeadline},
     store::{
         Admitted, ConnectionId, Disconnect, JoinedGeneration, KnownState, Lanes, LastRenewal, Link,
-        ValueSizes, Witnesses, Written, decode, encode, lock,
+        SharedLimit, ValueSizes, Witnesses, Written, decode, encode, lock,
     },
     time::{Clock, WallTime},
 };
@@ -29,6 +29,7 @@ use crate::{
     keys::Keys,
     login::Purpose,
     membership::RetainedState,
+    records::{MAX_READ, MAX_WRITE},
     snapshot::Snapshot,
 };
 
@@ -49,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) link: Link<Connection>,
     lanes: Lanes<Connection>,
     pub(crate) sizes: Arc<ValueSizes>,
+    pub(crate) read_limit: SharedLimit,
+    pub(crate) write_limit: SharedLimit,
     /// The revision of the session's latest acknowledged write.
     written: AtomicI64,
     /// The revision of the whole store at the latest renewal.
@@ -100,6 +103,8 @@ impl Shared {
             link: Link::new(NAME, connection, mark),
             lanes: Lanes::default(),
             sizes,
+            read_limit: SharedLimit::up_to(MAX_READ),
+            write_limit: SharedLimit::up_to(MAX_WRITE),
             written: AtomicI64::new(0),
             store_revision: AtomicI64::new(0),
             last_contact: remembered.last_contact,

@@ -99,6 +99,11 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
             ErrorKind::Refused,
             "another transaction locks Pogo's tables: find it in `pg_locks`",
         ),
+        // query_canceled. A statement on the rows precedes the commit of its procedure, so the request is undone.
+        "57014" if error.where_().is_some_and(|it| it.contains(".entity_rows")) => {
+            StoreError::new(NAME, ErrorKind::Refused, message)
+        }
+        "57014" => StoreError::new(NAME, ErrorKind::TimedOut, message),
         // disk_full
         "53100" => StoreError::new(NAME, ErrorKind::Full, FULL),
         // read_only_sql_transaction
@@ -156,7 +161,7 @@ fn refused_login(code: &str, message: &str) -> Option<StoreError> {
         // too_many_connections
         _ if code == "53300" || message.contains("no more connections allowed") => {
             unusable(format!(
-                "{message}: each supervisor uses up to four connections, or seven with sharded kinds, so raise the limit or use a pooler"
+                "{message}: each supervisor uses up to four connections, or eight with sharded kinds, so raise the limit or use a pooler"
             ))
         }
         // invalid_catalog_name

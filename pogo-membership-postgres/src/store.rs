@@ -32,6 +32,7 @@ use crate::{
     maintenance::maintain_once,
     pool::Pool,
     reader::Reader,
+    rows::RowLimits,
     server_clock::ServerClock,
     values::{Argument, millis},
     writes::WriteQueue,
@@ -52,6 +53,7 @@ pub(crate) struct Store {
     /// Notified after a log entry for which other members may be waiting.
     pub(crate) changed: Notify,
     pub(crate) writes: WriteQueue,
+    pub(crate) row_limits: RowLimits,
     /// The pool of each host that has a connection. The sockets close with the last one, so that a rejoin can log in.
     pub(crate) pools: Mutex<BTreeMap<usize, Weak<Pool>>>,
 }
@@ -67,6 +69,7 @@ impl Store {
             checked_server: Mutex::default(),
             changed: Notify::new(),
             writes: WriteQueue::default(),
+            row_limits: RowLimits::default(),
             pools: Mutex::default(),
         }
     }

@@ -13,7 +13,7 @@ use pogo_core::{
     membership::MembershipError,
     node::StateSummary,
     record::Key,
-    store::{StoredRecord, Table, Write, encode, lock, log_store::Intent},
+    store::{BatchSize, StoredRecord, Table, Write, encode, lock, log_store::Intent},
 };
 use tokio::sync::{
     Semaphore, SemaphorePermit,
@@ -115,7 +115,10 @@ impl WriteQueue {
     async fn send_next(&self, shared: &Shared) {
         let batches = self.take_next(shared);
         let rows: Vec<_> = batches.iter().flat_map(|it| &it.rows).collect();
-        let mut results = put(shared, &rows).await.map(Vec::into_iter);
+        let size = BatchSize::of(rows.iter().map(|row| row.value.len()));
+        let outcome = shared.limits.writes.measure(size, put(shared, &rows)).await;
+
+        let mut results = outcome.map(Vec::into_iter);
         for Batch { rows, reply } in batches {
             let outcome = match &mut results {
                 Ok(results) => Ok(results.take(rows.len()).collect()),

@@ -10,7 +10,7 @@ use pogo_core::{
     node::StateSummary,
     record::{Key, Stamp},
     store::{
-        ConnectionId, Segment, StoredRecord, Write, encode,
+        BatchSize, ConnectionId, Segment, StoredRecord, Write, encode,
         log_store::{
             DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
             StoredClaim, is_removal, renew_once, session_id,
@@ -204,8 +204,9 @@ impl SessionRequests for Store {
             let key = write.key().as_str().as_bytes().to_vec();
             arguments.extend([key, condition, write.value.clone(), summary.unwrap_or_default()]);
         }
-        let size = writes.iter().map(|write| write.value.len()).sum();
-        let mut reply = change(shared, &PUT, arguments, size).await?;
+        let size = BatchSize::of(writes.iter().map(|write| write.value.len()));
+        let put = change(shared, &PUT, arguments, size.bytes);
+        let mut reply = shared.limits.writes.measure(size, put).await?;
         let mut refused = Vec::with_capacity(writes.len());
         for write in writes {
             refused.push(match reply.next() {

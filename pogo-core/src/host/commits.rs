@@ -4,31 +4,58 @@ use std::{mem, time::Duration};
 
 use super::{
     Effect, Host, Lane,
-    lane::{BATCH_ROWS, Batches},
+    lane::Batches,
     messages::Response,
     row::Row,
-    slot::{Operation, Phase},
+    slot::{Operation, Phase, Slot},
 };
 use crate::{
     id::ChildId,
     membership::{
         MembershipError,
-        rows::{RESPONSE_BYTES, RowRequest, RowResponse, Tag},
+        rows::{CommitOutcome, RowRequest, RowResponse, Tag},
     },
     mutant::is_mutated,
     node::{Output, StopReason},
     spec::Shutdown,
+    store::BatchSize,
 };
 
 /// How long a write waits for a store that has certainly not applied it. Its entity can then serve reads again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A write that costs the store more bytes than this takes the bulk lane.
+const BULK_BYTES: usize = 64 * 1024;
 const REPLACED: &str = "this instance has been replaced";
+const LOCKED: &str = "another client of the store has locked the entity's row";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome<'a> {
     Applied,
     NotApplied(&'a str),
     Unknown(&'a str),
+}
+
+/// Returns the lane of an entity's first operation, and the bytes that it costs the store.
+fn next_operation(slot: &Slot) -> Option<(Lane, usize)> {
+    // The removal of a value takes time too.
+    let stored = slot.row.bytes.unwrap_or_default();
+    let bytes = match slot.operations.front()? {
+        Operation::Confirm(_) => return Some((Lane::Confirmations, 0)),
+        Operation::Checkpoint { state, .. } => state.len().max(stored),
+        Operation::Delete => stored,
+        Operation::Alarm { .. }
+        | Operation::SetOutbox(_)
+        | Operation::Defer(_)
+        | Operation::SetRequestStrikes(_)
+        | Operation::Hold(_)
+        | Operation::SetFailures(..)
+        | Operation::ConfirmPause
+        | Operation::Strike { .. }
+        | Operation::Acquit
+        | Operation::Quarantine => 0,
+    };
+
+    Some((if bytes > BULK_BYTES { Lane::BulkWrites } else { Lane::Writes }, bytes))
 }
 
 impl Host {
@@ -39,9 +66,10 @@ impl Host {
             return self.conclude(id, &operation, Outcome::NotApplied(REPLACED));
         }
 
-        let lane = operation.lane();
         slot.operations.push_back(operation);
-        if slot.operations.len() == 1 {
+        if slot.operations.len() == 1
+            && let Some((lane, _)) = next_operation(slot)
+        {
             self.batches(lane).queue.push_back(id.clone());
         }
     }
@@ -56,54 +84,71 @@ impl Host {
         }
     }
 
-    fn batches(&mut self, lane: Lane) -> &mut Batches<ChildId, (ChildId, Row)> {
-        if lane == Lane::Writes { &mut self.writes } else { &mut self.confirmations }
+    const fn batches(&mut self, lane: Lane) -> &mut Batches<ChildId, (ChildId, Row)> {
+        match lane {
+            Lane::Writes => &mut self.writes,
+            Lane::BulkWrites => &mut self.bulk_writes,
+            Lane::Confirmations | Lane::Loads | Lane::Due => &mut self.confirmations,
+        }
     }
 
     pub(super) fn send_commits(&mut self, lane: Lane) {
-        let batches = if lane == Lane::Writes { &mut self.writes } else { &mut self.confirmations };
+        let batches = match lane {
+            Lane::Writes => &mut self.writes,
+            Lane::BulkWrites => &mut self.bulk_writes,
+            Lane::Confirmations => &mut self.confirmations,
+            Lane::Loads | Lane::Due => return,
+        };
         if !batches.is_ready(self.now.mono, &mut self.timers) {
             return;
         }
 
         let mut batch = Vec::new();
-        let mut bytes = 0;
-        while batch.len() < BATCH_ROWS
-            && bytes < RESPONSE_BYTES
-            && let Some(id) = batches.queue.pop_front()
-        {
-            let tag = Tag(self.rng.next_u64());
-            let next = self.slots.get(&id).and_then(|it| it.commit(id.clone(), tag, self.now.wall));
-            let Some((commit, row)) = next else { continue };
+        let mut size = BatchSize::default();
+        while let Some(id) = batches.queue.pop_front() {
+            let Some(slot) = self.slots.get(&id) else { continue };
+            let Some((_, bytes)) = next_operation(slot) else { continue };
+            if !size.with(bytes).is_within(batches.limit.get()) {
+                batches.queue.push_front(id);
+                break;
+            }
 
-            bytes += commit.change.size();
+            let tag = Tag(self.rng.next_u64());
+            let Some((commit, row)) = slot.commit(id.clone(), tag, self.now.wall) else { continue };
+            size = size.with(bytes);
             batch.push(commit);
             batches.in_flight.push((id, row));
         }
 
         if !batch.is_empty() {
-            self.emit(Effect::Store(lane, RowRequest::Commit(batch)));
+            batches.sent = (self.now.mono, size);
+            let is_bulk = lane == Lane::BulkWrites;
+            self.emit(Effect::Store(lane, RowRequest::TryCommit { batch, is_bulk }));
         }
     }
 
     pub(super) fn on_committed(&mut self, lane: Lane, response: Response) {
         let now = self.now.mono;
-        let sent = mem::take(&mut self.batches(lane).in_flight);
+        let batches = self.batches(lane);
+        let sent = mem::take(&mut batches.in_flight);
+        let (sent_at, size) = batches.sent;
 
-        if let Ok(RowResponse::Committed(results)) = &response
-            && results.len() == sent.len()
+        if let Ok(RowResponse::Tried(outcomes)) = &response
+            && outcomes.len() == sent.len()
         {
-            for ((id, row), is_applied) in sent.iter().zip(results) {
-                if *is_applied {
-                    self.on_applied(id, row);
-                } else {
-                    self.fence(id, Outcome::NotApplied(REPLACED));
+            batches.limit.on_success(size, now.since(sent_at));
+            for ((id, row), outcome) in sent.iter().zip(outcomes) {
+                match outcome {
+                    CommitOutcome::Applied => self.on_applied(id, row),
+                    CommitOutcome::Rejected => self.fence(id, Outcome::NotApplied(REPLACED)),
+                    CommitOutcome::Locked => self.on_locked(lane, id),
                 }
             }
             return;
         }
 
-        let error = self.batches(lane).fail(now, response);
+        batches.limit.on_failure(size, now.since(sent_at));
+        let error = batches.fail(now, response);
         for (id, row) in &sent {
             self.on_error(lane, id, row, &error);
         }
@@ -116,6 +161,18 @@ impl Host {
         self.note_progress(id);
         self.rank(id);
         self.advance(id, Outcome::Applied);
+    }
+
+    /// Repeats a commit later, even after the run's exit, because most locks are brief.
+    fn on_locked(&mut self, lane: Lane, id: &ChildId) {
+        let now = self.now.mono;
+        let Some(slot) = self.slots.get_mut(id) else { return };
+
+        if now.since(*slot.refused_since.get_or_insert(now)) < WRITE_TIMEOUT {
+            self.batches(lane).postpone(now, id.clone());
+        } else {
+            self.advance(id, Outcome::NotApplied(LOCKED));
+        }
     }
 
     fn on_error(&mut self, lane: Lane, id: &ChildId, written: &Row, error: &MembershipError) {
@@ -143,7 +200,7 @@ impl Host {
         let Some(operation) = slot.operations.pop_front() else { return };
         slot.refused_since = None;
 
-        if let Some(lane) = slot.operations.front().map(Operation::lane) {
+        if let Some((lane, _)) = next_operation(slot) {
             self.batches(lane).queue.push_back(id.clone());
         }
         self.conclude(id, &operation, outcome);

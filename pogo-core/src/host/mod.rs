@@ -124,6 +124,7 @@ pub(crate) struct Host {
     trials: Trials,
     loads: Batches<(ChildId, RunId)>,
     writes: Batches<ChildId, (ChildId, Row)>,
+    bulk_writes: Batches<ChildId, (ChildId, Row)>,
     confirmations: Batches<ChildId, (ChildId, Row)>,
     /// The kinds in the query for due rows that is in flight.
     scanning: Vec<(Kind, Work)>,
@@ -157,6 +158,7 @@ impl Host {
             trials: Trials::default(),
             loads: Batches::new(),
             writes: Batches::new(),
+            bulk_writes: Batches::new(),
             confirmations: Batches::new(),
             scanning: Vec::new(),
             next_scan: Timestamp::ZERO,
@@ -194,6 +196,7 @@ impl Host {
 
         self.send_loads();
         self.send_commits(Lane::Writes);
+        self.send_commits(Lane::BulkWrites);
         self.send_commits(Lane::Confirmations);
         self.send_scans();
     }

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    Cause, Lane, OutboxStatus, Wake, Workload,
+    Cause, OutboxStatus, Wake, Workload,
     eviction::Position,
     row::{Pause, Row},
     trials::{self, Scope},
@@ -68,10 +68,6 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    pub(super) const fn lane(&self) -> Lane {
-        if matches!(self, Self::Confirm(_)) { Lane::Confirmations } else { Lane::Writes }
-    }
-
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other operations keep the mark")]
     const fn hold(&self) -> Option<Duration> {
         match self {

@@ -63,7 +63,15 @@ pub enum RowRequest {
     /// Applies each commit whose row is as expected and whose kind is open. Returns [`RowResponse::Committed`] once no
     /// failover can undo the result. The ids must be distinct.
     Commit(Vec<RowCommit>),
-    /// Like `Commit`, but also writes the rows of closed kinds.
+    /// Like `Commit`, for commits that do not depend on each other. It skips the rows that another client has locked instead of
+    /// waiting for them, and returns [`RowResponse::Tried`].
+    TryCommit {
+        /// The commits.
+        batch: Vec<RowCommit>,
+        /// Whether the rows are large. Other requests do not wait for such a batch.
+        is_bulk: bool,
+    },
+    /// Like `Commit`, but also writes the rows of closed kinds. It is not atomic.
     Import(Vec<RowCommit>),
     /// Closes these kinds and opens all others, atomically. Returns [`RowResponse::Done`].
     Close(Vec<Kind>),
@@ -91,7 +99,7 @@ pub enum RowRequest {
 pub enum RowResponse {
     /// All sharded kinds of the scope, in order. The entities of other kinds are children.
     Homes(Vec<Home>),
-    /// One item for each id, in order. If the list ends early at [`RESPONSE_BYTES`], the caller requests the rest again.
+    /// One item for each id, in order. If the list ends early, such as at [`RESPONSE_BYTES`], the caller requests the rest again.
     Loaded {
         /// The rows.
         rows: Vec<LoadedRow>,
@@ -100,6 +108,8 @@ pub enum RowResponse {
     },
     /// Whether each commit was applied, in order. `false` means that it has changed nothing.
     Committed(Vec<bool>),
+    /// The outcome of each commit, in order.
+    Tried(Vec<CommitOutcome>),
     /// The rows of each query, ordered by due time and then by id.
     Due(Vec<Vec<RowHead>>),
     /// A page without tombstones. It can be shorter than its limit, so only an empty one ends a listing.
@@ -121,6 +131,23 @@ pub struct Loss {
     pub generation: u64,
     /// Whether the operator wants sharded kinds to keep running after a loss of their latest writes.
     pub is_accepted: bool,
+}
+
+/// The outcome of one commit of a [`RowRequest::TryCommit`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CommitOutcome {
+    /// The commit has taken effect.
+    Applied,
+    /// The row is not as expected, or its kind is closed. Nothing was changed.
+    Rejected,
+    /// Another client has locked the row. Nothing was changed, and the commit can be repeated.
+    Locked,
+}
+
+impl From<bool> for CommitOutcome {
+    fn from(is_applied: bool) -> Self {
+        if is_applied { Self::Applied } else { Self::Rejected }
+    }
 }
 
 /// The number of rows of one kind. It is not confirmed.

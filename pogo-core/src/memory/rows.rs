@@ -8,10 +8,10 @@ use crate::{
     id::Kind,
     membership::{
         MembershipError,
-        rows::{RowCommit, RowRequest, RowResponse},
+        rows::{CommitOutcome, RowCommit, RowRequest, RowResponse},
     },
     record::{Key, Record, Stage},
-    time::Now,
+    time::{Now, Timestamp},
 };
 
 impl Hub {
@@ -66,10 +66,12 @@ impl RowTable {
                 RowResponse::Loaded { rows: self.load(now.mono, ids, is_peer), now: now.wall }
             }
             RowRequest::Commit(batch) => {
-                let commit = |it: &RowCommit| {
-                    !self.closed.contains(&it.kind) && self.commit(now.mono, session, it)
-                };
-                RowResponse::Committed(batch.iter().map(commit).collect())
+                let outcomes = batch.iter().map(|it| self.commit_if_open(now.mono, session, it));
+                RowResponse::Committed(outcomes.collect())
+            }
+            RowRequest::TryCommit { batch, .. } => {
+                let outcomes = batch.iter().map(|it| self.commit_if_open(now.mono, session, it));
+                RowResponse::Tried(outcomes.map(CommitOutcome::from).collect())
             }
             RowRequest::Import(batch) => {
                 let outcomes = batch.iter().map(|it| self.commit(now.mono, session, it));
@@ -96,6 +98,10 @@ impl RowTable {
                 RowResponse::Done
             }
         }
+    }
+
+    fn commit_if_open(&mut self, now: Timestamp, session: SessionId, commit: &RowCommit) -> bool {
+        !self.closed.contains(&commit.kind) && self.commit(now, session, commit)
     }
 }
 

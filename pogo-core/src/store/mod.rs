@@ -5,6 +5,7 @@
 
 #[cfg(feature = "runtime")]
 mod advice;
+mod batch_limit;
 #[cfg(feature = "runtime")]
 mod challenge_records;
 mod codec;
@@ -56,12 +57,14 @@ pub use self::{
 #[doc(hidden)]
 pub use self::{
     advice::{TlsAdvice, missing_settings},
+    batch_limit::SharedLimit,
     generation::random_u64,
     lease::{capabilities, fallback_delay, renewal_interval},
     paging::{JoinProgress, PageSize},
 };
 #[doc(hidden)]
 pub use self::{
+    batch_limit::{BatchLimit, BatchSize},
     feed_records::{FeedRecord, SnapshotRecords, latest_values},
     records::{MAX_VALUE_BYTES, check_size},
 };

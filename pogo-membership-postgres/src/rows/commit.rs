@@ -1,14 +1,19 @@
 //! Commits a batch of rows.
 
 use pogo_core::{
-    membership::rows::{Expected, RowChange, RowCommit, RowResponse, RowStatus, Tag},
-    store::log_store::StoreError,
+    membership::rows::{
+        CommitOutcome, Expected, RowChange, RowCommit, RowResponse, RowStatus, Tag,
+    },
+    store::{
+        BatchSize,
+        log_store::{ErrorKind, StoreError},
+    },
 };
 
-use super::Session;
+use super::{BOUNDED_VERSION, RowLane, Session};
 use crate::values::{Argument, bigint, column, millis};
 
-/// One commit, as `commit_rows_v2` expects it.
+/// One commit, as the procedures expect it.
 struct Item<'a> {
     /// The position in the caller's batch.
     position: usize,
@@ -45,12 +50,69 @@ impl<'a> Item<'a> {
     }
 }
 
+/// The request to which a batch belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Commit,
+    TryCommit,
+    Import,
+}
+
 impl Session<'_> {
-    pub(super) async fn commit(
+    pub(super) async fn commit(&self, batch: &[RowCommit]) -> Result<RowResponse, StoreError> {
+        let outcomes = self.send(&self.connection.rows.bulk, batch, Mode::Commit).await?;
+        Ok(committed(&outcomes))
+    }
+
+    pub(super) async fn try_commit(
         &self,
         batch: &[RowCommit],
-        is_import: bool,
+        is_bulk: bool,
     ) -> Result<RowResponse, StoreError> {
+        // Gates take no row lock, so they need not queue behind writes.
+        let is_gate =
+            |commit: &RowCommit| commit.change == RowChange::Confirm && commit.hold.is_none();
+        let lanes = &self.connection.rows;
+        let lane = if batch.iter().all(is_gate) {
+            &lanes.loads
+        } else if is_bulk {
+            &lanes.bulk
+        } else {
+            &lanes.commits
+        };
+
+        self.send(lane, batch, Mode::TryCommit).await.map(RowResponse::Tried)
+    }
+
+    /// Sends the rows in parts, so that a repetition after a timeout can succeed.
+    pub(super) async fn import(&self, mut batch: &[RowCommit]) -> Result<RowResponse, StoreError> {
+        let limit = &self.limits.imports;
+        let bytes = |commit: &RowCommit| commit.change.size();
+        let mut outcomes = Vec::with_capacity(batch.len());
+
+        while !batch.is_empty() {
+            let (part, rest) = batch.split_at(limit.get().fitting(batch.iter().map(bytes)));
+            let request = self.send(&self.connection.rows.bulk, part, Mode::Import);
+
+            match limit.measure(BatchSize::of(part.iter().map(bytes)), request).await {
+                Ok(results) => outcomes.extend(results),
+                Err(failure) if outcomes.is_empty() || failure.kind == ErrorKind::Gone => {
+                    return Err(failure);
+                }
+                // Any other error would claim that nothing has changed.
+                Err(failure) => return Err(StoreError { kind: ErrorKind::Broken, ..failure }),
+            }
+            batch = rest;
+        }
+        Ok(committed(&outcomes))
+    }
+
+    async fn send(
+        &self,
+        lane: &RowLane,
+        batch: &[RowCommit],
+        mode: Mode,
+    ) -> Result<Vec<CommitOutcome>, StoreError> {
         let mut items: Vec<_> = batch.iter().enumerate().map(Item::new).collect();
         items.sort_by_key(|it| &it.commit.id);
 
@@ -67,19 +129,24 @@ impl Session<'_> {
             &column(&items, |it| it.value),
             &column(&items, |it| it.notes),
             &column(&items, |it| it.commit.hold.map(millis)),
-            &is_import,
+            &(mode == Mode::Import),
         ];
+        let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
+            let waits = mode != Mode::TryCommit;
+            self.call(lane, "commit_rows_v3", &[arguments, &[&waits]].concat()).await?
+        } else {
+            self.call(lane, "commit_rows_v2", arguments).await?
+        };
 
-        // Gates take no row lock, so they need not queue behind a write that waits for one.
-        let only_reads =
-            batch.iter().all(|it| it.change == RowChange::Confirm && it.hold.is_none());
-        let lanes = &self.connection.rows;
-        let lane = if only_reads { &lanes.loads } else { &lanes.commits };
-        let reply = self.call(lane, "commit_rows_v2", arguments).await?;
-
-        let applied: Vec<bool> = reply.get("applied")?;
+        let applied: Vec<Option<bool>> = reply.get("applied")?;
         let mut outcomes: Vec<_> = items.iter().map(|it| it.position).zip(applied).collect();
         outcomes.sort_unstable();
-        Ok(RowResponse::Committed(column(&outcomes, |&(_, is_applied)| is_applied)))
+        Ok(column(&outcomes, |(_, applied)| {
+            applied.map_or(CommitOutcome::Locked, CommitOutcome::from)
+        }))
     }
+}
+
+fn committed(outcomes: &[CommitOutcome]) -> RowResponse {
+    RowResponse::Committed(column(outcomes, |outcome| *outcome == CommitOutcome::Applied))
 }

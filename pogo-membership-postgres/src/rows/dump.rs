@@ -162,7 +162,7 @@ impl Transaction {
     async fn finish(&self, shared: &Shared) -> Result<(), StoreError> {
         self.run(shared, Request::Script("COMMIT")).await?;
 
-        let session = Session { connection: &self.connection, caller: shared.caller(self.link) };
+        let session = Session::new(shared, &self.connection, self.link);
         session.call(&self.connection.rows.scans, "confirm_dump_v2", &[]).await.map(drop)
     }
 

@@ -7,12 +7,12 @@ use pogo_core::{
     time::WallTime,
 };
 
-use super::{Session, homes};
+use super::{BOUNDED_VERSION, Session, homes};
 use crate::values::{Argument, bigint, column};
 
 impl Session<'_> {
     pub(super) async fn close(&self, kinds: &[Kind]) -> Result<RowResponse, StoreError> {
-        let lane = &self.connection.rows.commits;
+        let lane = &self.connection.rows.bulk;
         self.call(lane, "close_kinds_v2", &[&column(kinds, Kind::as_str)]).await?;
         Ok(RowResponse::Done)
     }
@@ -50,7 +50,16 @@ impl Session<'_> {
 
     pub(super) async fn erase(&self, kind: &Kind) -> Result<RowResponse, StoreError> {
         let lane = &self.connection.rows.scans;
-        let reply = self.call(lane, "erase_rows_v2", &[&kind.as_str()]).await?;
+        let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
+            let limit = &self.limits.erasures;
+            let size = limit.get();
+            let arguments: &[&dyn Argument] =
+                &[&kind.as_str(), &bigint(size.items), &bigint(size.bytes)];
+            limit.measure(size, self.call(lane, "erase_rows_v3", arguments)).await?
+        } else {
+            self.call(lane, "erase_rows_v2", &[&kind.as_str()]).await?
+        };
+
         Ok(RowResponse::Erased(reply.get::<i64>("erased")?.unsigned_abs()))
     }
 }

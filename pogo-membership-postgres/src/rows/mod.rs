@@ -13,9 +13,12 @@ mod reads;
 use pogo_core::{
     membership::{
         MembershipError,
-        rows::{RowRequest, RowResponse},
+        rows::{RESPONSE_BYTES, RowRequest, RowResponse},
     },
-    store::log_store::{Caller, ErrorKind, Intent, StoreError},
+    store::{
+        BatchSize, ConnectionId, SharedLimit,
+        log_store::{Caller, ErrorKind, Intent, StoreError},
+    },
 };
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -29,11 +32,31 @@ use crate::{
 
 /// The first version of the schema with rows.
 const SCHEMA_VERSION: u32 = 2;
+/// The first version that skips locked rows, and bounds an erasure in bytes.
+const BOUNDED_VERSION: u32 = 3;
+
+/// The sizes of the batches that this backend forms. The host forms those of its commits.
+#[derive(Debug)]
+pub(crate) struct RowLimits {
+    loads: SharedLimit,
+    pages: SharedLimit,
+    imports: SharedLimit,
+    erasures: SharedLimit,
+}
+
+impl Default for RowLimits {
+    fn default() -> Self {
+        let limit = || SharedLimit::up_to(BatchSize { items: 10_000, bytes: RESPONSE_BYTES });
+        Self { loads: limit(), pages: limit(), imports: limit(), erasures: limit() }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct RowLanes {
     loads: RowLane,
     commits: RowLane,
+    /// For the writes that can be slow: those of large rows, and those of operators, which wait for row locks.
+    bulk: RowLane,
     /// For due rows, pages, counts and purges, which no call waits for.
     scans: RowLane,
 }
@@ -41,7 +64,7 @@ pub(crate) struct RowLanes {
 impl RowLanes {
     pub(crate) fn beside(lane: &Lane) -> Self {
         let another = || RowLane(Mutex::new(lane.another()));
-        Self { loads: another(), commits: another(), scans: another() }
+        Self { loads: another(), commits: another(), bulk: another(), scans: another() }
     }
 }
 
@@ -64,9 +87,14 @@ impl RowLane {
 struct Session<'a> {
     connection: &'a Connection,
     caller: Caller<'a>,
+    limits: &'a RowLimits,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
+    fn new(shared: &'a Shared, connection: &'a Connection, link: ConnectionId) -> Self {
+        Self { connection, caller: shared.caller(link), limits: &shared.store.row_limits }
+    }
+
     async fn call(
         &self,
         lane: &RowLane,
@@ -83,7 +111,7 @@ pub(crate) async fn execute(
     request: RowRequest,
 ) -> Result<RowResponse, MembershipError> {
     let (connection, link) = shared.link.connection()?;
-    let session = Session { connection: &connection, caller: shared.caller(link) };
+    let session = Session::new(shared, &connection, link);
 
     let (intent, response) = match &request {
         RowRequest::Homes(wishes) => return homes::decide(shared, wishes).await,
@@ -94,8 +122,11 @@ pub(crate) async fn execute(
             (Intent::Read, session.load(ids, *confirm, None).await)
         }
         RowRequest::Seize(ids, tag) => (Intent::Write, session.load(ids, false, Some(*tag)).await),
-        RowRequest::Commit(batch) => (Intent::Write, session.commit(batch, false).await),
-        RowRequest::Import(batch) => (Intent::Write, session.commit(batch, true).await),
+        RowRequest::Commit(batch) => (Intent::Write, session.commit(batch).await),
+        RowRequest::TryCommit { batch, is_bulk } => {
+            (Intent::Write, session.try_commit(batch, *is_bulk).await)
+        }
+        RowRequest::Import(batch) => (Intent::Write, session.import(batch).await),
         RowRequest::Close(kinds) => (Intent::Write, session.close(kinds).await),
         RowRequest::Census(time) => (Intent::Read, session.census(*time).await),
         RowRequest::Erase(kind) => (Intent::Write, session.erase(kind).await),

@@ -8,7 +8,7 @@ use pogo_core::{
         Contents, DueQuery, Expected, LoadedRow, PageQuery, RESPONSE_BYTES, RowEpoch, RowHead,
         RowResponse, RowStatus, Tag,
     },
-    store::log_store::StoreError,
+    store::{BatchSize, log_store::StoreError},
     time::WallTime,
 };
 
@@ -25,14 +25,19 @@ impl Session<'_> {
         confirm: bool,
         new_tag: Option<Tag>,
     ) -> Result<RowResponse, StoreError> {
-        // A new tag may wait for a row lock, which must not delay other loads.
+        // A new tag may wait for a row lock, which must not delay other entities.
         let lanes = &self.connection.rows;
-        let lane = if new_tag.is_some() { &lanes.commits } else { &lanes.loads };
+        let lane = if new_tag.is_some() { &lanes.bulk } else { &lanes.loads };
+
+        // The caller requests the rest again. An edit needs its row and its fork in one response.
+        let limit = &self.limits.loads;
+        let ids = ids.get(..limit.get().items.max(2)).unwrap_or(ids);
 
         let new_tag = new_tag.map(|it| it.0.cast_signed());
         let arguments: &[&dyn Argument] =
             &[&column(ids, ChildId::as_str), &confirm, &bigint(RESPONSE_BYTES), &new_tag];
-        let reply = self.call(lane, "load_rows_v2", arguments).await?;
+        let request = self.call(lane, "load_rows_v2", arguments);
+        let reply = limit.measure(BatchSize::items(ids.len()), request).await?;
 
         let missing = Expected::Missing(RowEpoch(reply.get::<i64>("out_epoch")?.unsigned_abs()));
         let tags: Vec<Option<i64>> = reply.get("out_tags")?;
@@ -82,6 +87,9 @@ impl Session<'_> {
         let padding = char::MAX.to_string().repeat(ChildId::MAX_BYTES / char::MAX.len_utf8());
         let last = format!("{}{padding}", query.prefix);
 
+        let limit = &self.limits.pages;
+        let size = BatchSize::items(limit.get().items.min(query.limit as usize));
+
         let shards = query.shards.as_deref().map(bitmap);
         let arguments: &[&dyn Argument] = &[
             &query.kind.as_str(),
@@ -90,11 +98,11 @@ impl Session<'_> {
             &shards.as_deref(),
             &i64::from(query.flags),
             &query.with_values,
-            &i64::from(query.limit),
+            &bigint(size.items),
             &bigint(RESPONSE_BYTES),
         ];
-        let reply = self.call(&self.connection.rows.scans, "page_rows_v2", arguments).await?;
-        rows(&reply).map(RowResponse::Page)
+        let request = self.call(&self.connection.rows.scans, "page_rows_v2", arguments);
+        rows(&limit.measure(size, request).await?).map(RowResponse::Page)
     }
 }
 

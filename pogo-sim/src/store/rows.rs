@@ -92,6 +92,11 @@ impl StoreModel {
 }
 
 pub(super) fn needs_space(request: &RowRequest) -> bool {
-    let (RowRequest::Commit(batch) | RowRequest::Import(batch)) = request else { return false };
+    let (RowRequest::Commit(batch)
+    | RowRequest::TryCommit { batch, .. }
+    | RowRequest::Import(batch)) = request
+    else {
+        return false;
+    };
     batch.iter().any(|it| it.change != RowChange::Confirm)
 }

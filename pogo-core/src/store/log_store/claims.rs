@@ -12,10 +12,8 @@ use crate::{
     id::MemberId,
     membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
+    store::BatchSize,
 };
-
-/// Maximum number of claims per request.
-const MAX_BATCH: usize = 500;
 
 /// A claim that is held.
 #[derive(Debug)]
@@ -32,8 +30,10 @@ impl<S: SessionRequests> Claims for Handle<S> {
         let corrupt =
             || unavailable(S::NAME, "a stored claim is corrupt or was not written by pogo");
         let mut outcomes = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(MAX_BATCH) {
-            for claim in confirmed(&self.shared, S::acquire(&self.shared, keys)).await? {
+        let limit = &self.shared.limits.claims;
+        for keys in keys.chunks(limit.get().items) {
+            let acquire = confirmed(&self.shared, S::acquire(&self.shared, keys));
+            for claim in limit.measure(BatchSize::items(keys.len()), acquire).await? {
                 let StoredClaim { owner, number } = claim.ok_or_else(corrupt)?;
                 let token = self.shared.entered.token(number).ok_or_else(corrupt)?;
                 outcomes.push(if owner == self.shared.me {
@@ -52,8 +52,10 @@ impl<S: SessionRequests> Claims for Handle<S> {
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
-        for keys in keys.chunks(MAX_BATCH) {
-            confirmed(&self.shared, S::release(&self.shared, keys)).await?;
+        let limit = &self.shared.limits.claims;
+        for keys in keys.chunks(limit.get().items) {
+            let release = confirmed(&self.shared, S::release(&self.shared, keys));
+            limit.measure(BatchSize::items(keys.len()), release).await?;
         }
         Ok(())
     }

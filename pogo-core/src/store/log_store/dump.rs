@@ -13,11 +13,11 @@ use super::{SessionRequests, Shared, error::unavailable};
 use crate::{
     membership::{DumpCursor, DumpPage, MembershipError},
     record::{Key, Record},
-    store::{ConnectionId, PageSize, lock},
+    store::{BatchSize, ConnectionId, PageSize, lock},
 };
 
 /// The most records per scan, which limits how long the server is blocked.
-const MAX_RECORDS: usize = 2_000;
+pub(super) const MAX_RECORDS: usize = 2_000;
 /// The most pages after the scan. More would mean that records change faster than they can be read.
 const MAX_REREADS: usize = 64;
 
@@ -93,7 +93,11 @@ pub(super) async fn page<S: SessionRequests>(
     };
     let mut records = Vec::new();
     if !position.is_scanned {
-        let scan = S::scan(shared, position.cursor.as_deref(), position.size.get()).await?;
+        let limit = &shared.limits.dump_pages;
+        let size = BatchSize::items(position.size.get().min(limit.get().items));
+        let scan = S::scan(shared, position.cursor.as_deref(), size.items);
+        let scan = limit.measure(size, scan).await?;
+
         position.size.adapt(scan.records.len(), scan.bytes);
         position.is_scanned = scan.next.is_none();
         position.cursor = scan.next;

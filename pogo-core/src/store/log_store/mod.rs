@@ -13,6 +13,7 @@ mod holds;
 mod interface;
 mod joining;
 mod lease;
+mod limits;
 mod presence;
 mod reconnect;
 mod records;
@@ -29,6 +30,7 @@ pub use self::{
     interface::{LogLine, LogReader, LogStore, SessionRequests},
     joining::{Holder, NameAction, NameState, join},
     lease::{Heartbeat, renew_once},
+    limits::Limits,
     presence::SegmentWrite,
     records::is_removal,
     session::{Caller, Shared},

@@ -5,20 +5,17 @@ use std::num::NonZeroU32;
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 
-use super::{SessionRequests, Shared, dump, generation::confirmed, session::Handle};
+use super::{
+    SessionRequests, Shared, dump, generation::confirmed, limits::MAX_RECORDS, session::Handle,
+};
 use crate::{
     history::is_completion,
     membership::{
         DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords, rows::Rows,
     },
     record::{Key, Record, Stage, Stamp},
-    store::{StoredRecord, Table, Write, check_size, put},
+    store::{BatchSize, StoredRecord, Table, Write, check_size, put},
 };
-
-/// Maximum number of records per request, which limits how long other writers wait.
-const MAX_BATCH: usize = 250;
-/// Maximum request size in bytes, unless a single record is larger.
-const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
 /// Returns whether a record stops or completes a child, or deletes data. A full store should accept these.
 pub fn is_removal(record: &Record) -> bool {
@@ -37,19 +34,16 @@ impl<S: SessionRequests> Table for Shared<S> {
 
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
         let mut records = Vec::with_capacity(keys.len());
-        for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
-            records.extend(S::read(self, keys, bytes).await?);
+        let limit = &self.limits.reads;
+        for (keys, bytes) in self.sizes.split(keys, limit.get().items) {
+            let read = S::read(self, keys, bytes);
+            records.extend(limit.measure(BatchSize::items(keys.len()), read).await?);
         }
         Ok(records)
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
-        let mut total = 0;
-        let fits = |size: &usize| {
-            total += size;
-            total <= MAX_REQUEST_BYTES
-        };
-        sizes.take(MAX_BATCH).take_while(fits).count().max(1)
+        self.limits.writes.get().fitting(sizes)
     }
 
     async fn write(
@@ -82,17 +76,24 @@ impl<S: SessionRequests> Handle<S> {
 
     /// Deletes the records that still have the given stamps, and returns those that remain (R19).
     async fn delete(&self, batch: &[(Key, Stamp)]) -> Result<Vec<Option<Record>>, MembershipError> {
+        let shared = &*self.shared;
+        let limit = &shared.limits.deletions;
+        let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+        let mut stamps = batch.iter().map(|(_, stamp)| *stamp);
+
+        // The cost of a deletion grows with the size of the value.
         let mut remaining = Vec::with_capacity(batch.len());
-        for batch in batch.chunks(MAX_BATCH) {
-            let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+        for (keys, _) in shared.sizes.split(&keys, limit.get().items) {
             let mut unchanged = Vec::new();
-            for ((key, stamp), stored) in batch.iter().zip(self.shared.read(&keys).await?) {
-                if stored.has(*stamp) {
+            for ((key, stored), stamp) in keys.iter().zip(shared.read(keys).await?).zip(&mut stamps)
+            {
+                if stored.has(stamp) {
                     unchanged.push((key.clone(), stored.revision));
                 }
             }
-            S::delete(&self.shared, &unchanged).await?;
-            remaining.extend(self.shared.read(&keys).await?.into_iter().map(|it| it.record));
+
+            limit.measure(BatchSize::items(unchanged.len()), S::delete(shared, &unchanged)).await?;
+            remaining.extend(shared.read(keys).await?.into_iter().map(|it| it.record));
         }
         Ok(remaining)
     }
@@ -119,7 +120,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
 
     async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
         let batches: Vec<_> =
-            keys.chunks(MAX_BATCH).map(|it| S::stamps(&self.shared, it)).collect();
+            keys.chunks(MAX_RECORDS.items).map(|it| S::stamps(&self.shared, it)).collect();
         let stamps = try_join_all(batches).await?.concat();
         S::check_read(&self.shared)?;
         Ok(stamps)

@@ -11,7 +11,7 @@ use tracing::Level;
 
 use super::{
     ErrorKind, Intent, LogLine, LogStore, StoreError, dump::DumpPositions,
-    generation::RetainedState,
+    generation::RetainedState, limits::Limits,
 };
 use crate::{
     id::MemberId,
@@ -40,6 +40,7 @@ pub struct Shared<S: LogStore> {
     pub clock: Arc<dyn Clock>,
     pub link: Link<S::Connection>,
     pub sizes: Arc<ValueSizes>,
+    pub limits: Limits,
     pub(super) entered: JoinedGeneration,
     pub(super) renewed: LastRenewal,
     pub(super) memory: Arc<Mutex<RetainedState>>,

@@ -84,7 +84,10 @@ impl Attempt<'_> {
         let mut cursor = None;
         let mut size = PageSize::up_to(MAX_RECORDS);
         loop {
-            let page = self.reader.scan(cursor, size.get()).await?;
+            let page = match self.reader.scan(cursor.clone(), size.get()).await {
+                Err(failure) if failure.kind == ErrorKind::TimedOut && size.shrink() => continue,
+                page => page?,
+            };
             self.progress.note();
             size.adapt(page.records.len(), page.bytes);
             for (key, revision, record) in page.records {
@@ -122,7 +125,12 @@ impl Attempt<'_> {
     /// Applies the log at least up to the entry `last`. Returns `false` if entries are missing.
     async fn replay(&mut self, last: i64) -> Result<bool, StoreError> {
         while self.snapshot.entry < last {
-            let read = self.reader.entries(self.snapshot.entry, self.entries.get()).await?;
+            let read = match self.reader.entries(self.snapshot.entry, self.entries.get()).await {
+                Err(failure) if failure.kind == ErrorKind::TimedOut && self.entries.shrink() => {
+                    continue;
+                }
+                read => read?,
+            };
             if read.is_empty() || !is_consecutive(&read, self.snapshot.entry) {
                 return Ok(false);
             }

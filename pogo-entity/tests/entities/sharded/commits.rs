@@ -7,8 +7,8 @@ use pogo_core::{
     membership::{
         Answer, MembershipError, MembershipRequest,
         rows::{
-            Expected, LoadedRow, RowChange, RowCommit, RowHead, RowRequest, RowResponse, RowStatus,
-            Tag,
+            CommitOutcome, Expected, LoadedRow, RowChange, RowCommit, RowHead, RowRequest,
+            RowResponse, RowStatus, Tag,
         },
     },
     node::{Config, Input, Node, StartChild},
@@ -107,14 +107,14 @@ impl Member {
     }
 
     async fn commit(&mut self) -> (RequestId, Vec<RowCommit>) {
-        let [(id, RowRequest::Commit(batch))] = self.requests().await else {
+        let [(id, RowRequest::TryCommit { batch, .. })] = self.requests().await else {
             panic!("not a commit")
         };
         (id, batch)
     }
 
     fn accept(&mut self, id: RequestId, rows: usize) {
-        self.driver.route(id, Answer::Rows(RowResponse::Committed(vec![true; rows])));
+        self.driver.route(id, Answer::Rows(RowResponse::Tried(vec![CommitOutcome::Applied; rows])));
     }
 }
 
@@ -183,6 +183,70 @@ async fn write_is_repeated_only_if_it_has_certainly_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_write_does_not_wait_for_large_ones() {
+    let mut member = purses().await;
+    let _large = ["a", "b"].map(|name| member.call(name, &Act::Grow(600_000)));
+    member.serve_load().await;
+    let (_unanswered, large) = member.commit().await;
+    assert_eq!(large.len(), 1);
+
+    let small = member.call("c", &Act::Add(1));
+    member.serve_load().await;
+    let (id, batch) = member.commit().await;
+    assert_eq!(batch[0].id, purse_id("c"));
+
+    member.accept(id, 1);
+    let [] = member.requests().await;
+    assert!(small.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn locked_row_is_retried_alone_and_then_refused() {
+    let mut member = purses().await;
+    let [locked, free] = ["a", "b"].map(|name| member.call(name, &Act::Add(1)));
+    member.serve_load().await;
+
+    let mut attempts = Vec::new();
+    let outcome = |commit: &RowCommit| {
+        if commit.id == purse_id("a") { CommitOutcome::Locked } else { CommitOutcome::Applied }
+    };
+    // Each attempt takes 200 ms.
+    for _ in 0..16 {
+        let (id, batch) = member.commit().await;
+        attempts.extend(batch.iter().map(|commit| commit.id.clone()));
+        member
+            .driver
+            .route(id, Answer::Rows(RowResponse::Tried(batch.iter().map(outcome).collect())));
+    }
+    assert!(free.is_finished());
+    assert_eq!(attempts.iter().filter(|id| **id == purse_id("b")).count(), 1);
+
+    let [] = member.requests().await;
+    let reply = locked.await.unwrap().to_string();
+    assert!(reply.contains("has locked the entity's row") && !reply.contains("unknown"), "{reply}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_shrinks_after_a_timeout_and_grows_again() {
+    let mut member = purses().await;
+    let _calls: Vec<_> = (0..16).map(|name| member.call(&name.to_string(), &Act::Add(1))).collect();
+    member.serve_load().await;
+
+    let (id, batch) = member.commit().await;
+    let mut sizes = vec![batch.len()];
+    member.now = member.now + SECOND * 2;
+    let error = MembershipError::Unavailable { backend: "test", reason: String::new() };
+    member.driver.route(id, Answer::Failed(error));
+
+    for _ in 0..3 {
+        let (id, batch) = member.commit().await;
+        sizes.push(batch.len());
+        member.accept(id, batch.len());
+    }
+    assert_eq!(sizes, [16, 2, 4, 8]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_scan_continues_at_its_page_after_a_pause() {
     let mut member = purses().await;
     let (id, _) = member.scans.pop().unwrap();
@@ -209,7 +273,7 @@ async fn stuck_run_makes_its_shard_unhealthy() {
     let _call = member.call("a", &Act::Add(1));
     member.serve_load().await;
     let (id, _) = member.commit().await;
-    member.driver.route(id, Answer::Rows(RowResponse::Committed(vec![false])));
+    member.driver.route(id, Answer::Rows(RowResponse::Tried(vec![CommitOutcome::Rejected])));
 
     // The test does not yield, so the run cannot exit.
     let mut inputs = (0..5).flat_map(|it| member.runner.take_inputs(member.now + MINUTE * it));

@@ -2,6 +2,7 @@
 
 mod access;
 mod administration;
+mod batches;
 mod confirmation;
 mod conformance;
 mod failover;

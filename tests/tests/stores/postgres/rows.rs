@@ -46,7 +46,7 @@ async fn assert_cannot_shard(member: &Member, remedy: &str) {
     assert!(!error.is_retryable() && error.to_string().contains(remedy), "{error}");
 }
 
-async fn start() -> (Arc<PostgresServer>, Member) {
+pub(super) async fn start() -> (Arc<PostgresServer>, Member) {
     let server = PostgresServer::start().await;
     let member = quiet_member(&server.endpoint(), "one").await;
     shard(&member).await.expect("the kind should be sharded");
@@ -67,7 +67,7 @@ pub(super) fn load(id: &str, confirm: bool) -> RowRequest {
 }
 
 /// Loads a row, and returns the request that would change it.
-async fn prepare(member: &Member, id: &str, change: RowChange) -> RowRequest {
+pub(super) async fn prepare(member: &Member, id: &str, change: RowChange) -> RowRequest {
     let response = execute(member, load(id, false)).await;
     let Ok(RowResponse::Loaded { rows, .. }) = response else { panic!("{response:?}") };
 
@@ -86,7 +86,7 @@ pub(super) async fn change(member: &Member, id: &str, change: RowChange) {
 }
 
 /// Runs `statements` in a transaction that stays open.
-async fn begin(server: &PostgresServer, statements: &str) -> Client {
+pub(super) async fn begin(server: &PostgresServer, statements: &str) -> Client {
     let client = server.admin().await;
     client.batch_execute(&format!("BEGIN; {statements}")).await.expect("a statement failed");
     client
