@@ -13,8 +13,8 @@ use pogo_core::{
     id::{ClusterName, Scope},
     membership::MembershipError,
     store::{
-        EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, next_epoch,
-        random_u64,
+        EpochError, GenerationHistory, JoinedGeneration, KnownState, Seal, StoreGeneration, decode,
+        first_epoch, next_epoch, random_u64,
     },
     time::WallTime,
 };
@@ -81,11 +81,13 @@ pub(crate) async fn is_intact(
 }
 
 /// Reads the store generation. Starts a new one if this process is the first to detect data loss.
+/// Fails if a restore has replaced the cluster of this process.
 pub(crate) async fn enter(
     connection: &Connection,
     keys: &Keys,
     config: &EtcdConfig,
     memory: &KnownState,
+    history: &GenerationHistory,
     now: WallTime,
 ) -> Result<JoinedGeneration, MembershipError> {
     let first = config.is_new_store.then(|| first_epoch(now));
@@ -95,6 +97,10 @@ pub(crate) async fn enter(
         let StoreState { current: stored, cluster, is_older } = state;
         let current = stored.map(|(life, _)| life);
         rolled_back |= memory.has_lost(current, is_older);
+        if rolled_back {
+            history.check_rejoin(read_seal(connection, keys).await?.as_ref())?;
+        }
+
         let Some(next) = memory.next(current, is_older, first) else {
             return Ok(JoinedGeneration::new(current, cluster, rolled_back));
         };
@@ -113,6 +119,14 @@ pub(crate) async fn enter(
             return Ok(JoinedGeneration::new(Some(life), cluster, rolled_back));
         }
     }
+}
+
+async fn read_seal(connection: &Connection, keys: &Keys) -> Result<Option<Seal>, MembershipError> {
+    let key = keys.shared(&Seal::key()).into_bytes();
+    let read = connection.get_via_consensus([key]).await.map_err(read_error)?;
+
+    let stored = read.found.into_iter().flatten().next();
+    Ok(stored.and_then(|kv| Seal::read(&decode(kv.key(), kv.value())?)))
 }
 
 /// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.

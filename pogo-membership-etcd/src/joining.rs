@@ -66,7 +66,8 @@ impl<'a> Attempt<'a> {
         if lock(&remembered.last_contact).is_some_and(|at| may_have_expired(at, now)) {
             known.witnesses.own = None;
         }
-        let entered = generation::enter(&connection, &keys, config, &known, now).await?;
+        let history = lock(&remembered.history).clone();
+        let entered = generation::enter(&connection, &keys, config, &known, &history, now).await?;
         let connection = Arc::new(connection);
         Ok(Self { config, join, keys, remembered, connection, entered })
     }
@@ -258,6 +259,10 @@ impl<'a> Attempt<'a> {
             revision,
             witnesses,
         );
+
+        let generation = self.entered.life.number;
+        let now = self.join.clock.now().wall;
+        lock(&self.remembered.history).record_join(generation, snapshot.seal.as_ref(), now);
     }
 
     fn session(

@@ -13,7 +13,7 @@ use pogo_core::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
         NameChoice, Session,
     },
-    store::{JoinProgress, KnownState, capabilities, lock, missing_settings},
+    store::{GenerationHistory, JoinProgress, KnownState, capabilities, lock, missing_settings},
     time::WallTime,
 };
 use pogo_net::calls::Calls;
@@ -32,6 +32,7 @@ type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), RetainedState>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RetainedState {
     pub(crate) memory: Arc<Mutex<KnownState>>,
+    pub(crate) history: Arc<Mutex<GenerationHistory>>,
     pub(crate) early_expiry: Arc<EarlyExpiry>,
     /// When the lease was last renewed.
     pub(crate) last_contact: Arc<Mutex<Option<WallTime>>>,

@@ -145,4 +145,8 @@ impl SharedRecords for EtcdRecords {
     ) -> Result<DumpPage, MembershipError> {
         crate::dump::page(&self.shared, cursor).await
     }
+
+    fn generations(&self) -> Vec<u64> {
+        lock(&self.shared.history).generations()
+    }
 }

@@ -13,8 +13,8 @@ use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError, Storage, holds::HoldDeadline},
     store::{
-        Admitted, ConnectionId, Disconnect, JoinedGeneration, KnownState, Lanes, LastRenewal, Link,
-        SharedLimit, ValueSizes, Witnesses, Written, decode, encode, lock,
+        Admitted, ConnectionId, Disconnect, GenerationHistory, JoinedGeneration, KnownState, Lanes,
+        LastRenewal, Link, SharedLimit, ValueSizes, Witnesses, Written, decode, encode, lock,
     },
     time::{Clock, WallTime},
 };
@@ -46,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) hold_deadline: HoldDeadline,
     pub(crate) info: Mutex<MemberInfo>,
     pub(crate) memory: Arc<Mutex<KnownState>>,
+    pub(crate) history: Arc<Mutex<GenerationHistory>>,
     pub(crate) early_expiry: Arc<EarlyExpiry>,
     pub(crate) link: Link<Connection>,
     lanes: Lanes<Connection>,
@@ -99,6 +100,7 @@ impl Shared {
             hold_deadline: HoldDeadline::default(),
             info: Mutex::new(info),
             memory: remembered.memory,
+            history: remembered.history,
             early_expiry: remembered.early_expiry,
             link: Link::new(NAME, connection, mark),
             lanes: Lanes::default(),

@@ -7,7 +7,9 @@ use pogo_core::{
     id::{MemberId, MemberName},
     membership::Event,
     record::Key,
-    store::{FeedRecord, JoinProgress, PageSize, Presence, SnapshotRecords, Witnesses, decode},
+    store::{
+        FeedRecord, JoinProgress, PageSize, Presence, Seal, SnapshotRecords, Witnesses, decode,
+    },
 };
 
 use crate::{
@@ -29,6 +31,7 @@ pub(crate) struct Snapshot {
     pub(crate) revision: i64,
     /// The encoded store generation record.
     pub(crate) life: Option<Vec<u8>>,
+    pub(crate) seal: Option<Seal>,
     /// The key and revision of the most recently written shared record.
     pub(crate) newest: Option<(Vec<u8>, i64)>,
     /// The events to emit between `Reset` and `Synced`.
@@ -73,6 +76,7 @@ impl Snapshot {
             pages.read(range, GetOptions::new(), |kv| it.take(keys, me, kv)).await?;
         }
         it.read_mirrored(pages, keys, me).await?;
+        it.seal = it.records.shared.get(&Seal::key()).and_then(Seal::read_from_feed);
         let records = it.records.take_events(it.members.values());
         it.events.extend(records);
         Ok(it)

@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
     membership::MembershipError,
+    record::{Key, Record},
     store::{
-        KnownState, lock,
+        FeedRecord, KnownState, lock,
         log_store::{
             Caller, ErrorKind, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction,
             NameState, StoreError, session_id,
@@ -31,10 +32,10 @@ use crate::{
     holds,
     maintenance::maintain_once,
     pool::Pool,
-    reader::Reader,
+    reader::{Reader, page},
     rows::RowLimits,
     server_clock::ServerClock,
-    values::{Argument, millis},
+    values::{Argument, bigint, millis},
     writes::WriteQueue,
 };
 
@@ -154,6 +155,24 @@ impl LogStore for Store {
             label: reply.get("label")?,
             lacks_witness: reply.get("lacks_witness")?,
         })
+    }
+
+    async fn read_record(
+        &self,
+        connection: &Connection,
+        key: &Key,
+    ) -> Result<Option<Record>, StoreError> {
+        // `get_v1` needs a session, so this is a scan of one record.
+        let first = key.as_str().as_bytes().to_vec();
+        let limit = bigint(1_usize);
+        let is_join = false;
+        let arguments: &[&dyn Argument] = &[&first, &limit, &is_join];
+        let reply = connection.call(&connection.control, "scan_v1", arguments).await?;
+
+        match page(&reply)?.records.pop() {
+            Some((found, _, FeedRecord::Whole(record))) if found == *key => Ok(Some(record)),
+            _ => Ok(None),
+        }
     }
 
     async fn set_generation(

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
     membership::MembershipError,
+    record::{Key, Record},
     store::{
         KnownState, Lanes,
         log_store::{
@@ -21,6 +22,7 @@ use pogo_core::{
         random_u64,
     },
 };
+use redis::cmd;
 use tracing::Level;
 
 use crate::{
@@ -32,7 +34,9 @@ use crate::{
     keys::{Keys, mark},
     quota::Usage,
     reader::Reader,
+    records::stored_record,
     replication::barrier,
+    reply::bytes,
     scripts::{JOIN, LOOKUP_MEMBER, RAISE_HOLD, READ_GENERATION, RENEW_LEASE, SET_GENERATION},
 };
 
@@ -152,6 +156,18 @@ impl LogStore for Store {
             lacks_witness |= next_revision()?.is_none_or(|stored| stored < *entry);
         }
         Ok(Evidence { generation, newest, label, lacks_witness })
+    }
+
+    async fn read_record(
+        &self,
+        connection: &Connection,
+        key: &Key,
+    ) -> Result<Option<Record>, StoreError> {
+        let mut command = cmd("HGET");
+        command.arg(self.keys.shared()).arg(key.as_str());
+
+        let value = bytes(connection.query(&command, Duration::ZERO).await?)?;
+        Ok(stored_record(key, value.as_deref()).record)
     }
 
     async fn set_generation(

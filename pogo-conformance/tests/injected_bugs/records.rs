@@ -181,4 +181,8 @@ impl SharedRecords for Part {
     fn rows(&self) -> Option<&dyn Rows> {
         self.records.rows()
     }
+
+    fn generations(&self) -> Vec<u64> {
+        self.records.generations()
+    }
 }

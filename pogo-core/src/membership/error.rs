@@ -74,6 +74,13 @@ pub enum MembershipError {
     /// changed.
     #[error(transparent)]
     Name(#[from] IdError),
+    /// This process belongs to a lost cluster, which a restore has replaced. It cannot rejoin until it is restarted.
+    /// Nothing was changed.
+    #[error(
+        "a snapshot was restored into a new cluster while this member was disconnected, and this member's records would undo \
+         the restore: restart this member"
+    )]
+    ClusterReplaced,
 }
 
 impl MembershipError {

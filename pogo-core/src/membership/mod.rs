@@ -433,6 +433,15 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     fn rows(&self) -> Option<&dyn rows::Rows> {
         None
     }
+
+    /// Returns the store generations that this member's cluster has used, with the current one last. A restore puts them
+    /// into the store's seal.
+    ///
+    /// A backend outside this workspace keeps the default. A wrapper forwards the call.
+    #[doc(hidden)]
+    fn generations(&self) -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 /// Exclusive locks with fencing tokens. A lock is held until it is released or the session ends.

@@ -45,6 +45,9 @@ pub enum MembershipRequest {
     /// A request to [`SharedRecords::rows`].
     #[doc(hidden)]
     Rows(RowRequest),
+    /// [`SharedRecords::generations`].
+    #[doc(hidden)]
+    Generations,
 }
 
 /// The response to a [`MembershipRequest`].
@@ -71,6 +74,9 @@ pub enum Answer {
     /// The response to `Rows`.
     #[doc(hidden)]
     Rows(RowResponse),
+    /// The response to `Generations`.
+    #[doc(hidden)]
+    Generations(Vec<u64>),
 }
 
 impl Answer {
@@ -106,6 +112,12 @@ pub trait Answers: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn as_rows(&self) -> Option<&dyn Rows> {
         None
+    }
+
+    /// Implements [`SharedRecords::generations`].
+    #[doc(hidden)]
+    fn store_generations(&self) -> Vec<u64> {
+        Vec::new()
     }
 }
 
@@ -162,6 +174,10 @@ impl<T: Answers> SharedRecords for T {
 
     fn rows(&self) -> Option<&dyn Rows> {
         self.as_rows()
+    }
+
+    fn generations(&self) -> Vec<u64> {
+        self.store_generations()
     }
 }
 

@@ -259,6 +259,10 @@ impl Answers for SessionHandle {
     fn as_rows(&self) -> Option<&dyn Rows> {
         Some(self)
     }
+
+    fn store_generations(&self) -> Vec<u64> {
+        lock(&self.guard.shared_hub.hub).generations(self.boot)
+    }
 }
 
 #[async_trait]

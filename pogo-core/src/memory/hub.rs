@@ -13,6 +13,7 @@ use super::{
 use crate::{
     id::{BootId, Incarnation, MemberId, MemberName},
     membership::{Capabilities, Event},
+    store::GenerationHistory,
     time::Timestamp,
 };
 
@@ -38,7 +39,9 @@ pub struct Hub {
     pub(super) leases: BTreeMap<SessionId, Timestamp>,
     /// The number of data losses that each process has been notified of.
     pub(super) boots: BTreeMap<BootId, u64>,
+    /// The number of data losses. It is also the store generation.
     pub(super) losses: u64,
+    pub(super) histories: BTreeMap<BootId, GenerationHistory>,
     pub(super) outage: bool,
     /// Whether a session receives its own writes of shared records.
     pub(super) echoes_writes: bool,
@@ -66,6 +69,7 @@ impl Hub {
             leases: BTreeMap::new(),
             boots: BTreeMap::new(),
             losses: 0,
+            histories: BTreeMap::new(),
             outage: false,
             echoes_writes: false,
             cut_off: BTreeSet::new(),
@@ -87,6 +91,7 @@ impl Hub {
             if event == Some(Event::Synced) {
                 open.is_reading = false;
                 self.boots.insert(open.id.boot, open.losses);
+                self.histories.entry(open.id.boot).or_default().record(open.losses);
             }
             return event;
         }

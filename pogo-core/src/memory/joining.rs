@@ -16,7 +16,8 @@ use crate::{
     id::{BootId, MemberId, MemberName},
     membership::{DownReason, Event, MemberMetadata, MemberStatus, MembershipError, NameChoice},
     record::Key,
-    time::{Now, Timestamp},
+    store::Seal,
+    time::{Now, Timestamp, WallTime},
 };
 
 impl Hub {
@@ -24,8 +25,8 @@ impl Hub {
     /// the same name and boot id.
     ///
     /// # Errors
-    /// Returns `NameTaken` if a live member has the name, `Unavailable` during an outage, or `Name`
-    /// if a suffix makes the name too long. Nothing was changed.
+    /// Returns `NameTaken` if a live member has the name, `Unavailable` during an outage, `Name`
+    /// if a suffix makes the name too long, or `ClusterReplaced` if a restore has replaced the process's cluster. Nothing was changed.
     pub fn join(
         &mut self,
         now: Now,
@@ -39,6 +40,8 @@ impl Hub {
             return Err(unavailable("the store is not responding"));
         }
         let name = chosen?;
+        self.admit(&name, boot, now.wall)?;
+
         if let Some(former) = self.names.get(&name).copied() {
             self.end_session(now.mono, former, DownReason::Replaced);
         }
@@ -55,6 +58,31 @@ impl Hub {
         let knows = *self.boots.entry(boot).or_insert(self.losses);
         self.send_snapshot(now.mono, session, knows < self.losses);
         Ok((session, id))
+    }
+
+    /// Checks the store's seal, and records the join.
+    fn admit(
+        &mut self,
+        name: &MemberName,
+        boot: BootId,
+        now: WallTime,
+    ) -> Result<(), MembershipError> {
+        let side = self.sides.of(name);
+        let seal = self.sides.table(side).get(&Seal::key()).and_then(Seal::read);
+        let history = self.histories.entry(boot).or_default();
+
+        if self.boots.get(&boot).is_some_and(|known| *known < self.losses) {
+            history.check_rejoin(seal.as_ref())?;
+        }
+        history.record_join(self.losses, seal.as_ref(), now);
+        Ok(())
+    }
+
+    /// Returns the store generations that a process has used, followed by the current one.
+    pub(super) fn generations(&self, boot: BootId) -> Vec<u64> {
+        let mut history = self.histories.get(&boot).cloned().unwrap_or_default();
+        history.record(self.losses);
+        history.generations()
     }
 
     fn open(&mut self, at: Timestamp, session: SessionId, id: &MemberId, metadata: MemberMetadata) {

@@ -58,6 +58,9 @@ impl Hub {
                 self.check_claims(session)?;
                 Ok(Answer::Epoch(Some(self.claims.raise_epoch(*at_least))))
             }
+            MembershipRequest::Generations => {
+                Ok(Answer::Generations(self.generations(self.open_session(session)?.id.boot)))
+            }
             MembershipRequest::Leave => self.leave(at, session),
             MembershipRequest::Rows(it) => self.row_request(now, session, it).map(Answer::Rows),
         });

@@ -29,6 +29,7 @@ mod quota;
 mod records;
 #[doc(hidden)]
 pub mod row_loss;
+mod seal;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "runtime")]
@@ -67,6 +68,7 @@ pub use self::{
     batch_limit::{BatchLimit, BatchSize},
     feed_records::{FeedRecord, SnapshotRecords, latest_values},
     records::{MAX_VALUE_BYTES, check_size},
+    seal::{GenerationHistory, Seal},
 };
 
 // Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used

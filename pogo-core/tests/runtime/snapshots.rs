@@ -211,3 +211,93 @@ async fn restore_stays_unfinished_if_the_store_loses_its_writes() {
     assert!(restore.await.unwrap_err().to_string().contains("lost data"));
     assert!(target.unfinished_restore().await.unwrap().is_some());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_stays_unfinished_if_the_store_loses_only_the_writes_after_its_marker() {
+    let source = member(alone()).await;
+    source.start_child(child("k", "x", &())).await.unwrap();
+    let snapshot = source.save_snapshot().await.unwrap();
+
+    let cluster = Cluster::new();
+    let target = member(cluster.member("a")).await;
+    let faults = cluster.faults();
+    let restore = target.restore_snapshot(&snapshot, RestoreOptions::default(), |report| {
+        if report.restored == 1 {
+            // The restore cannot tell which writes a rollback has lost.
+            faults.roll_back(&faults.backup());
+        }
+    });
+
+    assert!(restore.await.unwrap_err().to_string().contains("lost data"));
+    assert!(target.unfinished_restore().await.unwrap().is_some());
+}
+
+/// Drops a restore once it has stored its marker.
+async fn interrupt_restore(target: &Supervisor, snapshot: &ClusterSnapshot) {
+    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let restore = target.restore_snapshot(snapshot, RestoreOptions::default(), |report| {
+        if report.restored > 0 {
+            sender.send(()).unwrap();
+        }
+    });
+
+    tokio::select! {
+        biased;
+        _ = reports.recv() => {}
+        result = restore => panic!("the restore has ended: {result:?}"),
+    }
+}
+
+#[tokio::test]
+async fn interrupted_restore_refuses_another_snapshot_and_accepts_the_file_of_its_own() {
+    let source = member(alone()).await;
+    source.start_child(child("k", "x", &())).await.unwrap();
+    reaches(&source, 1).await;
+    let first = source.save_snapshot().await.unwrap();
+    source.restart_child(&id("x")).await.unwrap();
+    reaches(&source, 2).await;
+    let second = source.save_snapshot().await.unwrap();
+
+    let target = member(alone()).await;
+    interrupt_restore(&target, &first).await;
+    for (dry_run, overwrite) in [(false, false), (true, false), (false, true)] {
+        let mut options = RestoreOptions::default();
+        options.dry_run = dry_run;
+        options.overwrite = overwrite;
+
+        let result = target.restore_snapshot(&second, options, |_| ()).await;
+        assert!(matches!(result, Err(SnapshotError::OtherSnapshot { .. })), "{result:?}");
+    }
+
+    let file = SnapshotFile::open(Cursor::new(first.to_bytes())).unwrap();
+    target.restore_snapshot_file(file, RestoreOptions::default(), |_| ()).await.unwrap();
+    assert_eq!(target.unfinished_restore().await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_of_the_lost_cluster_is_refused_until_it_is_restarted() {
+    let cluster = Cluster::new();
+    let faults = cluster.faults();
+    let old = member(cluster.member("old")).await;
+    old.start_child(child("k", "x", &())).await.unwrap();
+    reaches(&old, 1).await;
+    let snapshot = old.save_snapshot().await.unwrap();
+    old.start_child(child("k", "later", &())).await.unwrap();
+
+    let name = "old".parse().unwrap();
+    faults.set_member_outage(&name, true);
+    faults.wipe();
+    let new = member(cluster.member("new")).await;
+    assert_eq!(restore(&new, &snapshot, false).await, [1, 0, 0]);
+
+    faults.set_member_outage(&name, false);
+    eventually("the old member is refused", || async {
+        let health = format!("{:?}", old.health().await.unwrap());
+        if health.contains("restart this member") { Ok(()) } else { Err(health) }
+    })
+    .await;
+    assert_eq!(new.members().await.unwrap().len(), 1);
+
+    let restarted = member(cluster.member("old")).await;
+    assert!(restarted.lookup(&id("later")).await.unwrap().is_none());
+}

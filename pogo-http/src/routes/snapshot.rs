@@ -131,6 +131,7 @@ impl From<SnapshotError> for ApiError {
     fn from(error: SnapshotError) -> Self {
         let (status, code) = match &error {
             SnapshotError::CannotRun { .. } => (StatusCode::CONFLICT, "cannot_run"),
+            SnapshotError::OtherSnapshot { .. } => (StatusCode::CONFLICT, "other_snapshot"),
             SnapshotError::NotOverwritten { .. } => (StatusCode::CONFLICT, "not_overwritten"),
             SnapshotError::Backend(_)
             | SnapshotError::File { .. }

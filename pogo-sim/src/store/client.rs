@@ -9,6 +9,7 @@ use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName, RequestId},
     membership::{Event, OwnedUpdate},
     record::Key,
+    store::GenerationHistory,
     time::Timestamp,
 };
 
@@ -95,6 +96,7 @@ pub(super) struct ProcessState {
     pub(super) epoch: Option<u64>,
     /// The latest changes that the process wrote or saw, used to detect data loss.
     pub(super) known: SeenCommits,
+    pub(super) history: GenerationHistory,
     pub(super) incarnation: Incarnation,
     /// The previous lease, which is revoked with its keys when the process rejoins.
     pub(super) lease: Option<SessionId>,

@@ -7,6 +7,7 @@ use pogo_core::{
     membership::{
         DownReason, MemberInfo, MemberMetadata, MemberStatus, MembershipError, NameChoice,
     },
+    store::Seal,
     time::{Now, Timestamp, WallTime},
 };
 
@@ -196,13 +197,31 @@ impl StoreModel {
         }
     }
 
+    /// Checks the store's seal, and records the join.
+    fn admit(&mut self, session: SessionId) -> Result<(), MembershipError> {
+        let Some(joiner) = self.joiners.get_mut(&session) else { return Ok(()) };
+        joiner.awaits_name = false;
+
+        let seal = self.server.record(&Seal::key()).and_then(Seal::read);
+        let process = self.processes.entry(joiner.sampler.boot).or_default();
+        if process.known.is_lost(&self.server) {
+            process.history.check_rejoin(seal.as_ref())?;
+        }
+
+        process.history.record_join(self.server.generation, seal.as_ref(), joiner.wall);
+        Ok(())
+    }
+
     /// Grants a lease, registers the member and reads its first snapshot.
     fn grant(&mut self, at: Timestamp, session: SessionId, name: MemberName) {
+        if let Err(error) = self.admit(session) {
+            return self.refuse_later(at, session, error);
+        }
+
         let timing = self.timing;
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let boot = joiner.sampler.boot;
         let sent = joiner.sent;
-        joiner.awaits_name = false;
         let back = joiner.sampler.one_way(&timing);
         let is_lost = joiner.sampler.chance("store reply", &timing, self.config.lost_replies);
         // After waiting for a name, the lease counts from the grant, not from the first request.

@@ -204,6 +204,7 @@ impl StoreModel {
             }
             // The store has every change that this client knows, so the restore goes unnoticed.
             client.generation = self.server.generation;
+            self.processes.entry(client.id.boot).or_default().history.record(client.generation);
         }
         self.faults.leave_server(session);
         let there = client.sampler.one_way(&timing);

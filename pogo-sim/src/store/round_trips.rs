@@ -142,6 +142,9 @@ impl StoreModel {
         }
         let answer = match request {
             MembershipRequest::Rows(rows) => self.apply_to_rows(at, session, member, rows),
+            MembershipRequest::Generations => Answer::Generations(
+                self.processes.entry(member.boot).or_default().history.generations(),
+            ),
             _ => self.server.apply(at, session, member, request),
         };
         let answer = self.with_rows(answer);
@@ -248,6 +251,7 @@ fn is_write(request: &MembershipRequest) -> bool {
         MembershipRequest::Get(_)
             | MembershipRequest::Stamps(_)
             | MembershipRequest::Dump(..)
+            | MembershipRequest::Generations
             | MembershipRequest::Leave
     )
 }

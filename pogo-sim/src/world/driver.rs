@@ -163,6 +163,12 @@ impl World {
         if matches!(error, MembershipError::NameTaken { .. }) {
             self.handle(&process.host, "name taken", Input::NameTaken);
         }
+
+        // The process can never rejoin, so restart it as an operator would.
+        if matches!(error, MembershipError::ClusterReplaced) && self.current(process).is_some() {
+            self.crash(&process.host, false);
+            return self.boot(&process.host);
+        }
         self.queue.add(self.now + JOIN_PAUSE, SimEvent::Join(process.clone()));
     }
 

@@ -338,6 +338,11 @@ impl SharedRecords for SessionProxy {
         let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.as_ref()?.records.rows().is_some().then_some(self)
     }
+
+    fn generations(&self) -> Vec<u64> {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.as_ref().map(|handles| handles.records.generations()).unwrap_or_default()
+    }
 }
 
 #[async_trait]

@@ -384,6 +384,7 @@ impl TestNode {
             MembershipRequest::Epoch(_) => Answer::Epoch(None),
             MembershipRequest::Dump(..) => panic!("the node reads no dump"),
             MembershipRequest::Rows(_) => panic!("the node reads no rows"),
+            MembershipRequest::Generations => panic!("the node reads no generations"),
         })
     }
 

@@ -429,6 +429,7 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         | MembershipRequest::Stamps(_)
         | MembershipRequest::Dump(..)
         | MembershipRequest::Rows(_)
+        | MembershipRequest::Generations
         | MembershipRequest::PutToQuorum(..)
         | MembershipRequest::GetFromQuorum(..)
         | MembershipRequest::Collect(_)
@@ -473,6 +474,7 @@ fn execute(
                 Some(rows) => rows.execute(request).await.map(Answer::Rows),
                 None => Err(MembershipError::Unsupported { backend: "this backend", what: "rows" }),
             },
+            (MembershipRequest::Generations, _) => Ok(Answer::Generations(records.generations())),
             (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
             (MembershipRequest::Epoch(at_least), Some(claims)) => {
                 claims.epoch(at_least).await.map(Answer::Epoch)

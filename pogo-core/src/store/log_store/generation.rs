@@ -20,8 +20,8 @@ use crate::{
     membership::{Join, MembershipError, rows::Loss},
     mutant::is_mutated,
     store::{
-        EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, lock,
-        next_epoch, row_loss::UnrecordedLoss,
+        EpochError, GenerationHistory, JoinedGeneration, KnownState, Seal, StoreGeneration, decode,
+        first_epoch, lock, next_epoch, row_loss::UnrecordedLoss,
     },
     time::WallTime,
 };
@@ -36,6 +36,7 @@ pub(super) struct RetainedState {
     /// The label of the latest log entry received.
     pub(super) label: Option<String>,
     pub(super) loss: UnrecordedLoss,
+    pub(super) history: GenerationHistory,
 }
 
 type BySupervisor<T> = BTreeMap<(ClusterName, Scope, BootId), T>;
@@ -139,6 +140,7 @@ pub(super) async fn confirmed<'a, S: SessionRequests, T: Send + 'a>(
 }
 
 /// Reads the store generation. Starts a new one if this process is the first to detect data loss.
+/// Fails if a restore has replaced the cluster of this process.
 pub(super) async fn enter<S: LogStore>(
     store: &S,
     connection: &S::Connection,
@@ -158,6 +160,11 @@ pub(super) async fn enter<S: LogStore>(
         }
 
         rolled_back |= known.has_lost(generation, is_older);
+        if rolled_back {
+            let seal = store.read_record(connection, &Seal::key()).await.map_err(read_error)?;
+            memory.history.check_rejoin(seal.as_ref().and_then(Seal::read).as_ref())?;
+        }
+
         let Some(next) = known.next(generation, is_older, first) else {
             return Ok(JoinedGeneration::new(generation, NO_CLUSTER_ID, rolled_back));
         };

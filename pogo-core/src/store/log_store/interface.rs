@@ -16,7 +16,7 @@ use crate::{
         DumpCursor, DumpPage, ExpelOutcome, MembershipError, Storage,
         rows::{RowRequest, RowResponse},
     },
-    record::{Key, Stamp},
+    record::{Key, Record, Stamp},
     store::{ConnectionId, KnownState, Segment, StoredRecord, Write, random_u64},
 };
 
@@ -91,6 +91,13 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
         connection: &Self::Connection,
         known: &KnownState,
     ) -> Result<Evidence, StoreError>;
+
+    /// Reads one shared record, before the member has a session.
+    async fn read_record(
+        &self,
+        connection: &Self::Connection,
+        key: &Key,
+    ) -> Result<Option<Record>, StoreError>;
 
     /// Replaces the generation record, and blocks all claims for `pause`. Fails with `Conflict` unless it was `expected`.
     async fn set_generation(

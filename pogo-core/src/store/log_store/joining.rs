@@ -31,7 +31,7 @@ use crate::{
         Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session, holds::HoldDeadline,
     },
     store::{
-        ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Link, Presence,
+        ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Link, Presence, Seal,
         Witnesses, channel, encode, lock,
     },
 };
@@ -248,6 +248,10 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let mut memory = lock(&self.memory);
         memory.known.record_join(&self.entered, me.incarnation, revision, witnesses);
         memory.label.clone_from(&snapshot.label);
+
+        let seal = snapshot.records.shared.get(&Seal::key()).and_then(Seal::read_from_feed);
+        let now = self.join.clock.now().wall;
+        memory.history.record_join(self.entered.life.number, seal.as_ref(), now);
     }
 
     fn into_session(self, registration: Registration, snapshot: Snapshot) -> Session {

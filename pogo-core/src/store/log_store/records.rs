@@ -14,7 +14,7 @@ use crate::{
         DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords, rows::Rows,
     },
     record::{Key, Record, Stage, Stamp},
-    store::{BatchSize, StoredRecord, Table, Write, check_size, put},
+    store::{BatchSize, StoredRecord, Table, Write, check_size, lock, put},
 };
 
 /// Returns whether a record stops or completes a child, or deletes data. A full store should accept these.
@@ -148,5 +148,9 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
 
     fn rows(&self) -> Option<&dyn Rows> {
         S::HAS_ROWS.then_some(self)
+    }
+
+    fn generations(&self) -> Vec<u64> {
+        lock(&self.shared.memory).history.generations()
     }
 }

@@ -1,6 +1,9 @@
 //! Snapshots of rows, and restores that change the home of a kind (R49).
 
-use std::{convert::identity, io::Cursor, sync::atomic::Ordering::Relaxed};
+use std::{
+    convert::identity, future::poll_fn, io::Cursor, pin::pin, sync::atomic::Ordering::Relaxed,
+    task::Poll,
+};
 
 use futures_util::future::join_all;
 use pogo_core::{
@@ -93,6 +96,63 @@ fn interrupted_restore_is_reported_serves_no_entity_and_can_be_continued() {
 
     try_restore(&mut bank, &snapshot).unwrap();
     assert_complete(&mut bank);
+}
+
+/// Polls a restore `steps` times, and then drops it. Returns whether it has ended before that.
+fn cancel_restore(bank: &mut Bank, snapshot: &ClusterSnapshot, mut steps: usize) -> bool {
+    let member = bank.member();
+    let snapshot = snapshot.clone();
+
+    let attempt = async move {
+        let mut restore =
+            pin!(member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| ()));
+        poll_fn(|cx| {
+            steps -= 1;
+            match restore.as_mut().poll(cx) {
+                Poll::Pending if steps > 0 => Poll::Pending,
+                poll => Poll::Ready(poll.is_ready()),
+            }
+        })
+        .await
+    };
+    bank.sim.block_on(attempt).unwrap()
+}
+
+#[test]
+fn restore_that_is_interrupted_at_any_step_is_continued_only_by_its_own_snapshot() {
+    // Members with equal names have equal boot ids in both clusters, so a saved ticket would match a new request.
+    let mut source = Bank { via: "m1".to_owned(), ..bank(2, identity) };
+    source.act("a", Act::Add(100)).unwrap();
+    let monday = save(&mut source.sim);
+    source.act("a", transfer("b", 30)).unwrap();
+    source.run_for(SECOND * 5);
+    let tuesday = save(&mut source.sim);
+
+    let mut open_but_unfinished = 0;
+    for steps in 1.. {
+        let mut bank = bank(1, identity);
+        if cancel_restore(&mut bank, &tuesday, steps) {
+            break;
+        }
+        bank.run_for(SECOND);
+
+        let member = bank.member();
+        let unfinished = bank.sim.block_on(async move { member.unfinished_restore().await });
+        if unfinished.unwrap().unwrap().is_none() {
+            let is_empty = counts(&mut bank.sim).entities == 0;
+            assert!(is_empty || bank.balance("b") == 30, "step {steps}");
+            continue;
+        }
+
+        let error = try_restore(&mut bank, &monday).unwrap_err();
+        assert!(error.contains("a part of another snapshot"), "step {steps}: {error}");
+
+        let deposit = i64::from(bank.act_within(SECOND, "a", Act::Add(1)).is_ok());
+        open_but_unfinished += deposit;
+        try_restore(&mut bank, &tuesday).unwrap();
+        assert_eq!([bank.balance("a"), bank.balance("b")], [70 + deposit, 30], "step {steps}");
+    }
+    assert!(open_but_unfinished > 0);
 }
 
 #[test]

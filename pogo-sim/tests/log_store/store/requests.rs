@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::{ExpelOutcome, MembershipError},
-    record::{Key, Stamp},
+    record::{Key, Record, Stamp},
     store::{
         ConnectionId, FeedRecord, KnownState, Segment, StoredRecord, Write, encode,
         log_store::{
@@ -147,6 +147,15 @@ impl LogStore for Store {
     ) -> Result<Evidence, StoreError> {
         let known = known.clone();
         connection.request(move |state| Ok(state.data.evidence(&known))).await
+    }
+
+    async fn read_record(
+        &self,
+        connection: &Connection,
+        key: &Key,
+    ) -> Result<Option<Record>, StoreError> {
+        let key = key.clone();
+        connection.request(move |state| Ok(state.data.read(&key).record)).await
     }
 
     async fn set_generation(

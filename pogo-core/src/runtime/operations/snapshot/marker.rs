@@ -1,13 +1,18 @@
-//! Records that a restore has begun and not finished, so that a part of a snapshot does not pass for the whole.
+//! Records that a restore has begun and not finished, so that a part of a snapshot does not pass for the whole, and is not
+//! mixed with another snapshot.
 
 use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{SnapshotError, restore::RestoreOptions, target::Target, unavailable};
+use super::{
+    SnapshotError, restore::RestoreOptions, source::Checksum, target::Target, unavailable,
+};
 use crate::{
     membership::{Expect, Put},
+    mutant::is_mutated,
+    node::features::snapshot::Coverage,
     record::{Key, Record, Stage, Stamp, Version},
     runtime::handle::supervisor::Supervisor,
 };
@@ -23,10 +28,16 @@ pub struct UnfinishedRestore {
     children: usize,
     /// The options that a repetition needs, as flags of `pogo snapshot restore`.
     flags: Vec<String>,
+    /// The last 8 bytes of the file, in hexadecimal. Release 0.7.0 does not store them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum: Option<String>,
+    /// Whether all rows are written, so that their kinds may have been opened.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_all_rows: bool,
 }
 
 impl UnfinishedRestore {
-    pub(super) fn new(children: usize, options: RestoreOptions) -> Self {
+    pub(super) fn new(children: usize, checksum: Checksum, options: RestoreOptions) -> Self {
         let flags = [
             ("revive", options.revive),
             ("allow-pending", options.allow_pending),
@@ -35,7 +46,33 @@ impl UnfinishedRestore {
             ("other-scope", options.other_scope),
         ];
         let set = flags.into_iter().filter(|(_, is_set)| *is_set);
-        Self { children, flags: set.map(|(name, _)| name.to_owned()).collect() }
+
+        Self {
+            children,
+            flags: set.map(|(name, _)| name.to_owned()).collect(),
+            checksum: Some(format!("{:016x}", u64::from_be_bytes(checksum))),
+            has_all_rows: false,
+        }
+    }
+
+    /// Returns the restore that a stored marker describes. A marker that cannot be decoded still counts.
+    fn read(marker: &Record) -> Option<Self> {
+        Some(serde_json::from_slice(marker.value.as_ref()?).unwrap_or_default())
+    }
+
+    /// Checks that the restore `next`, whose snapshot has the given coverage, can finish this one.
+    fn check_continued_by(&self, next: &Self, coverage: Coverage) -> Result<(), SnapshotError> {
+        let is_same_file = if self.checksum.is_some() {
+            self.checksum == next.checksum || is_mutated("marker names no file")
+        } else {
+            // A scheduled save may have replaced the operator's file with one that lacks the same children.
+            coverage == Coverage::Whole && [0, next.children].contains(&self.children)
+        };
+
+        if is_same_file {
+            return Ok(());
+        }
+        Err(SnapshotError::OtherSnapshot { unfinished: self.clone() })
     }
 }
 
@@ -45,6 +82,9 @@ impl fmt::Display for UnfinishedRestore {
         let noun = if count == 1 { "child" } else { "children" };
         write!(f, "a restore of {count} {noun} has not finished, so data may be missing; ")?;
 
+        if let Some(checksum) = &self.checksum {
+            write!(f, "its file ends with the bytes {checksum}; ")?;
+        }
         f.write_str("if it is no longer running, continue it with `pogo snapshot restore FILE")?;
         self.flags.iter().try_for_each(|flag| write!(f, " --{flag}"))?;
         f.write_str("`, or give up with `pogo snapshot restore --abandon`")
@@ -61,9 +101,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn unfinished_restore(&self) -> Result<Option<UnfinishedRestore>, SnapshotError> {
-        let value = self.read_marker().await?.and_then(|it| it.value);
-        // A marker that cannot be decoded still counts.
-        Ok(value.map(|it| serde_json::from_slice(&it).unwrap_or_default()))
+        Ok(self.read_marker().await?.as_ref().and_then(UnfinishedRestore::read))
     }
 
     /// Accepts the result of an interrupted restore, so that the status and saves no longer report it. Returns `false` if
@@ -87,6 +125,18 @@ impl<B> Supervisor<B> {
         Ok(true)
     }
 
+    /// Returns the unfinished restore that `restore` continues, if there is one. Fails if it is that of another snapshot.
+    pub(super) async fn continued_restore(
+        &self,
+        restore: &UnfinishedRestore,
+        coverage: Coverage,
+    ) -> Result<Option<UnfinishedRestore>, SnapshotError> {
+        let Some(earlier) = self.unfinished_restore().await? else { return Ok(None) };
+
+        earlier.check_continued_by(restore, coverage)?;
+        Ok(Some(earlier))
+    }
+
     /// Returns the marker or its tombstone.
     pub(super) async fn read_marker(&self) -> Result<Option<Record>, SnapshotError> {
         Ok(self.retrying(|| self.get_records(vec![Key::new(KEY)])).await?.pop().flatten())
@@ -94,44 +144,122 @@ impl<B> Supervisor<B> {
 }
 
 impl Target {
-    /// Stores the marker in place of any earlier one, and returns its version.
-    pub(super) async fn mark(&self, restore: &UnfinishedRestore) -> Result<Version, SnapshotError> {
+    /// Stores the marker in place of an earlier one of the same snapshot, and returns its version.
+    pub(super) async fn mark(
+        &self,
+        restore: &UnfinishedRestore,
+        coverage: Coverage,
+    ) -> Result<Version, SnapshotError> {
+        let attempt = || async {
+            let stored = self.member.read_marker().await?;
+            if let Some(earlier) = stored.as_ref().and_then(UnfinishedRestore::read) {
+                earlier.check_continued_by(restore, coverage)?;
+            }
+
+            self.replace_marker(stored.map(|marker| marker.stamp), restore).await
+        };
+        self.member.retrying(attempt).await
+    }
+
+    /// Opens the sharded kinds and removes the marker with this version, unless a later restore has replaced it.
+    ///
+    /// `generations` are the store generations from before the first child or row was written.
+    pub(super) async fn finish(
+        &self,
+        restore: &UnfinishedRestore,
+        mut version: Version,
+        generations: &[u64],
+    ) -> Result<(), SnapshotError> {
+        let member = &self.member;
+        let lost_data =
+            || unavailable("it has lost data or changed its epoch during the restore").into();
+
+        // A store that has lost the marker has also lost the children that followed it.
+        let stored = member.read_marker().await?.map(|marker| marker.stamp);
+        let Some(stamp) = stored.filter(|stamp| stamp.version >= version) else {
+            self.replace_marker(
+                stored,
+                &UnfinishedRestore { has_all_rows: false, ..restore.clone() },
+            )
+            .await?;
+            return Err(lost_data());
+        };
+
+        // A store can also lose only later writes.
+        if member.retrying(|| member.store_generations()).await?.last() != generations.last() {
+            return Err(lost_data());
+        }
+        if stamp.version != version {
+            return Ok(());
+        }
+
+        // The marker outlasts the closed kinds, so that no other snapshot is added to their rows. Rows change once their kind
+        // is open, so a repetition must know that it has to skip them.
+        if restore.has_all_rows {
+            version = self.replace_marker(Some(stamp), restore).await?;
+        }
+        member.open_kinds().await?;
+
+        self.put(&[removal(version)]).await.map(drop)
+    }
+
+    /// Replaces the marker that has the stamp `stored`, and returns the new version.
+    async fn replace_marker(
+        &self,
+        stored: Option<Stamp>,
+        restore: &UnfinishedRestore,
+    ) -> Result<Version, SnapshotError> {
         let member = &self.member;
         let boot = member.me().await?.id.boot;
         let value = Bytes::from(serde_json::to_vec(restore).unwrap_or_default());
 
         // The next clock value belongs to the removal of the stored marker.
-        let stored = member.read_marker().await?;
-        let above = stored.map_or(0, |it| it.stamp.version.hlc.saturating_add(2));
+        let above = stored.map_or(0, |stamp| stamp.version.hlc.saturating_add(2));
         let hlc = member.clock().now().wall.as_millis().max(above);
-
-        // If this write loses, a concurrent restore has stored its own marker.
         let version = Version::of(hlc, boot, Some(&value));
-        self.put(&[write(version, Some(value))]).await?;
-        Ok(version)
-    }
 
-    /// Removes the marker with this version. The marker of a later restore stays.
-    pub(super) async fn unmark(
-        &self,
-        restore: &UnfinishedRestore,
-        version: Version,
-    ) -> Result<(), SnapshotError> {
-        // A store that has lost the marker has also lost the children that followed it.
-        if self.member.read_marker().await?.is_none_or(|it| it.stamp.version < version) {
-            self.mark(restore).await?;
-            return Err(unavailable("it has lost data during the restore").into());
+        let expect = stored.map_or(Expect::Absent, Expect::Exactly);
+        if self.put(&[write(version, Some(value), expect)]).await?.is_empty() {
+            return Ok(version);
         }
-
-        self.put(&[removal(version)]).await.map(drop)
+        Err(unavailable("another command has begun or abandoned a restore").into())
     }
 }
 
 fn removal(marker: Version) -> Put {
-    write(Version::of(marker.hlc.saturating_add(1), marker.author, None), None)
+    write(Version::of(marker.hlc.saturating_add(1), marker.author, None), None, Expect::Newer)
 }
 
-fn write(version: Version, value: Option<Bytes>) -> Put {
+fn write(version: Version, value: Option<Bytes>, expect: Expect) -> Put {
     let record = Record { stamp: Stamp { version, stage: Stage::Live }, value };
-    Put { key: Key::new(KEY), record, expect: Expect::Newer }
+    Put { key: Key::new(KEY), record, expect }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restore(children: usize, last_byte: u8) -> UnfinishedRestore {
+        UnfinishedRestore::new(
+            children,
+            [1, 0, 0, 0, 0, 0, 0, last_byte],
+            RestoreOptions::default(),
+        )
+    }
+
+    #[test]
+    fn marker_names_the_last_bytes_of_its_file() {
+        let json = serde_json::to_string(&restore(3, 0xab)).unwrap();
+        assert_eq!(json, r#"{"children":3,"flags":[],"checksum":"01000000000000ab"}"#);
+    }
+
+    #[test]
+    fn marker_of_0_7_0_is_continued_by_a_whole_file_of_the_same_size() {
+        let older: UnfinishedRestore =
+            serde_json::from_str(r#"{"children":3,"flags":[]}"#).unwrap();
+
+        assert!(older.check_continued_by(&restore(3, 1), Coverage::Whole).is_ok());
+        assert!(older.check_continued_by(&restore(4, 1), Coverage::Whole).is_err());
+        assert!(older.check_continued_by(&restore(3, 1), Coverage::DuringRestore).is_err());
+    }
 }

@@ -49,7 +49,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of children per backend request.
 const BATCH: usize = 250;
 /// The maximum number of children with state per request. Each may have a megabyte.
-const STATEFUL_BATCH: usize = 16;
+pub(super) const STATEFUL_BATCH: usize = 16;
 
 /// An error from saving or restoring a snapshot.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -98,6 +98,16 @@ pub enum SnapshotError {
     NoQuorum {
         /// The error of the last read.
         reason: String,
+    },
+    /// The restore of another snapshot is [unfinished](Supervisor::unfinished_restore). Nothing was changed.
+    #[error(
+        "nothing was restored, because this cluster has a part of another snapshot: {unfinished}; to use this snapshot instead, \
+         restore it into an empty cluster"
+    )]
+    #[non_exhaustive]
+    OtherSnapshot {
+        /// The unfinished restore.
+        unfinished: marker::UnfinishedRestore,
     },
 }
 
@@ -184,7 +194,7 @@ impl<B> Supervisor<B> {
         }
     }
 
-    async fn get_children(&self, ids: &[ChildId]) -> Result<Vec<Stored>, SnapshotError> {
+    pub(super) async fn get_children(&self, ids: &[ChildId]) -> Result<Vec<Stored>, SnapshotError> {
         let keys = ids.iter().flat_map(SavedChild::keys).collect();
         let mut records = self.get_records(keys).await?.into_iter();
         Ok(std::iter::from_fn(|| Some(Stored { state: records.next()?, spec: records.next()? }))

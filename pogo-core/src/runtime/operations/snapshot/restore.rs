@@ -119,7 +119,10 @@ impl<B> Supervisor<B> {
     /// saved outbox addresses it. Entities and singletons get the mode that this cluster gives new ones.
     ///
     /// From its first write until it succeeds, the restore is recorded as [unfinished](Self::unfinished_restore), unless the
-    /// snapshot is a [selection](ClusterSnapshot::select). A snapshot that was saved during a restore cannot finish an interrupted one.
+    /// snapshot is a [selection](ClusterSnapshot::select). Only the same snapshot can continue it.
+    ///
+    /// Such a restore also keeps the members of a lost cluster from rejoining, because their records would undo it. That
+    /// excludes the cluster to which this member has belonged.
     ///
     /// With `quorum=N`, the restore reads from and writes to a quorum of voters. There are two exceptions: a selection
     /// without quorum children, and a restore through a non-voter before the first voters have started.
@@ -184,7 +187,8 @@ impl<B> Supervisor<B> {
     /// # Errors
     /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
     /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope).
-    /// [`SnapshotError::NoQuorum`] changes nothing either. After other errors, repeat the call to finish the restore.
+    /// [`SnapshotError::NoQuorum`] and [`SnapshotError::OtherSnapshot`] change nothing either.
+    /// After other errors, repeat the call to finish the restore.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the restore incomplete. No child starts without its state.
@@ -231,7 +235,19 @@ impl<B> Supervisor<B> {
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
         let member = self.over();
-        let plan = RowTargets::plan(&member, outline, content, &source, options);
+        let is_whole = outline.coverage != Coverage::Selection;
+        let total = content.0.len() + outline.homes.iter().map(|home| home.rows).sum::<usize>();
+
+        let mut unfinished =
+            UnfinishedRestore::new(total, source.checksum(outline).await?, options);
+        let earlier = if is_whole {
+            member.continued_restore(&unfinished, outline.coverage).await?
+        } else {
+            None
+        };
+        let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);
+
+        let plan = RowTargets::plan(&member, outline, content, &source, options, has_all_rows);
         let (rows, children) = &Box::pin(plan).await?;
 
         let mut target = Target::read(member, children).await?;
@@ -240,11 +256,9 @@ impl<B> Supervisor<B> {
             target.check_scope(saved, children, rows).await?;
         }
         let has_quorum_children = target.check_runnable(children, options).await?;
-        let is_whole = outline.coverage != Coverage::Selection;
         target.require_quorum(has_quorum_children, is_whole).await?;
 
         let from_scope = from_scope.map(str::to_owned);
-        let total = children.len() + rows.count;
         let mut report = RestoreReport { total, from_scope, ..Default::default() };
         progress(&report);
 
@@ -255,15 +269,17 @@ impl<B> Supervisor<B> {
         if !options.dry_run {
             rows.prepare(&target.member).await?;
         }
-        let unfinished = UnfinishedRestore::new(total, options);
-        let marker = if !options.dry_run && self.needs_marker(outline.coverage).await? {
+        unfinished.has_all_rows = rows.are_restored;
+        let marker = if is_whole && !options.dry_run && !is_mutated("restore is not recorded") {
             self.seal_voter_list().await?;
-            Some(target.mark(&unfinished).await?)
+            self.seal_store().await?;
+            Some(target.mark(&unfinished, outline.coverage).await?)
         } else {
             None
         };
 
         report.forgotten = self.restore_outline(outline, &target, options).await?;
+        let generations = self.retrying(|| self.store_generations()).await?;
 
         let import = Import { member: &target.member, targets: rows, options, report: &mut report };
         Box::pin(import.run(&source, &mut progress)).await?;
@@ -284,9 +300,8 @@ impl<B> Supervisor<B> {
             self.finish_repair(rows, &report.recreated).await?;
         }
         if let Some(version) = marker {
-            target.unmark(&unfinished, version).await?;
-            // This is last, so that a repetition after a crash never meets rows that have changed.
-            self.open_kinds().await?;
+            unfinished.has_all_rows = rows.is_bulk && !rows.homes.is_empty();
+            target.finish(&unfinished, version, &generations).await?;
         }
         Ok(report)
     }
@@ -309,16 +324,6 @@ impl<B> Supervisor<B> {
             }
         }
         Ok(forgotten)
-    }
-
-    /// Returns whether a restore stores its own marker, which replaces that of an interrupted restore.
-    async fn needs_marker(&self, coverage: Coverage) -> Result<bool, SnapshotError> {
-        Ok(match coverage {
-            Coverage::Whole => !is_mutated("restore is not recorded"),
-            Coverage::Selection => false,
-            // A scheduled save may have replaced the operator's file with this one, which lacks the same children.
-            Coverage::DuringRestore => self.unfinished_restore().await?.is_none(),
-        })
     }
 
     /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a

@@ -40,6 +40,10 @@ impl Import<'_> {
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<(), SnapshotError> {
         let targets = self.targets;
+        if targets.are_restored {
+            self.report.unchanged += targets.count;
+            return Ok(());
+        }
 
         for chunk in targets.chunks.iter().filter(|_| !targets.homes.is_empty()) {
             let rows = source.rows(chunk.clone()).await?.into_iter().map(|(row, _)| row);

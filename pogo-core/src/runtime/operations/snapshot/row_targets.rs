@@ -31,6 +31,8 @@ pub(super) struct RowTargets {
     pub(super) count: usize,
     /// Whether the kinds are empty and closed while their rows are written.
     pub(super) is_bulk: bool,
+    /// Whether an earlier attempt has written all rows and opened their kinds.
+    pub(super) are_restored: bool,
 }
 
 pub(super) fn kind_of(id: &ChildId) -> &str {
@@ -47,12 +49,15 @@ fn refusal(kind: &Kind, count: usize, reason: String) -> SnapshotError {
 
 impl RowTargets {
     /// Divides a snapshot between the homes, without changing the cluster. Returns what is restored as children too.
+    ///
+    /// `has_all_rows` means that an earlier attempt has written the rows.
     pub(super) async fn plan(
         member: &Supervisor<()>,
         outline: &ClusterSnapshot,
         (children, chunks): (Vec<IndexedChild>, Vec<Slot<Bytes>>),
         source: &Source,
         options: RestoreOptions,
+        has_all_rows: bool,
     ) -> Result<(Self, Vec<IndexedChild>), SnapshotError> {
         member.retrying(|| member.check_synced()).await?;
         member.retrying(|| member.record_loss()).await?;
@@ -84,14 +89,20 @@ impl RowTargets {
         let count =
             converted.len() + homes.iter().map(|it| saved_rows(outline, &it.kind)).sum::<usize>();
 
-        let targets = Self {
+        let mut targets = Self {
             homes: homes.into_iter().map(|it| (it.kind.clone(), it)).collect(),
             new_homes,
             chunks,
             children: converted,
             count,
             is_bulk: outline.coverage != Coverage::Selection && !options.overwrite,
+            are_restored: false,
         };
+        if targets.is_bulk && has_all_rows {
+            let closed = member.closed_kinds().await?;
+            targets.are_restored = targets.homes.keys().all(|kind| !closed.contains(kind));
+        }
+
         targets.check_kinds()?;
         targets.check_sizes(source).await?;
         targets.check_empty(member).await?;
@@ -119,7 +130,7 @@ impl RowTargets {
 
     /// Refuses a bulk restore into a kind that is in use. Tags have no order, so nothing shows whether a row is newer.
     async fn check_empty(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
-        if !self.is_bulk || self.homes.len() == self.new_homes.len() {
+        if !self.is_bulk || self.are_restored || self.homes.len() == self.new_homes.len() {
             return Ok(());
         }
 
@@ -173,6 +184,10 @@ impl RowTargets {
 
     /// Creates the homes. In a bulk restore, no entity of these kinds then runs until [`Supervisor::open_kinds`].
     pub(super) async fn prepare(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
+        if self.are_restored {
+            return Ok(());
+        }
+
         if !self.new_homes.is_empty() {
             let stored = member.put_homes(&self.new_homes).await?;
             if let Some(home) = self.new_homes.iter().find(|it| !stored.contains(it)) {

@@ -1,13 +1,14 @@
-//! Seals the list of voters, so that a machine of the lost cluster cannot undo a restore (R42).
+//! Seals the list of voters (R42) or the store (R15), so that a machine of the lost cluster cannot undo a restore.
 
 use bytes::Bytes;
 
-use super::SnapshotError;
+use super::{SnapshotError, unavailable};
 use crate::{
     id::BootId,
-    membership::{Expect, Put, QuorumHealth},
+    membership::{Answer, Expect, MembershipError, MembershipRequest, Put, QuorumHealth},
     record::{Record, Stage, Stamp, Version},
     runtime::handle::supervisor::Supervisor,
+    store::Seal,
 };
 
 impl<B> Supervisor<B> {
@@ -24,5 +25,42 @@ impl<B> Supervisor<B> {
 
         self.retrying(|| self.put_records_to(Some(needed), &puts)).await?;
         Ok(())
+    }
+
+    /// Writes the seal of the store. Does nothing if the backend has no store.
+    pub(super) async fn seal_store(&self) -> Result<(), SnapshotError> {
+        self.retrying(|| self.try_seal_store()).await
+    }
+
+    async fn try_seal_store(&self) -> Result<(), SnapshotError> {
+        let generations = self.store_generations().await?;
+        if generations.is_empty() {
+            return Ok(());
+        }
+
+        let stored = self.get_records(vec![Seal::key()]).await?.pop().flatten();
+        let now = self.clock().now().wall;
+        let value = Seal::new(stored.as_ref().and_then(Seal::read), &generations, now).value();
+
+        let previous = stored.map(|record| record.stamp);
+        let is_written = self.replace_record(Seal::key(), previous, Some(value)).await?;
+
+        // If a generation has begun meanwhile, the seal would refuse the members that know only that one.
+        if !is_written || self.store_generations().await? != generations {
+            return Err(unavailable("the store has changed while it was being sealed").into());
+        }
+        Ok(())
+    }
+
+    /// Returns the store generations that this cluster has used, with the current one last. Only a store has any.
+    pub(super) async fn store_generations(&self) -> Result<Vec<u64>, SnapshotError> {
+        let answer = self.ask_backend(MembershipRequest::Generations).await?;
+        if let Answer::Generations(generations) = answer {
+            return Ok(generations);
+        }
+
+        let error = answer.into_error();
+        let has_no_store = matches!(error, MembershipError::Unsupported { .. });
+        if has_no_store { Ok(Vec::new()) } else { Err(error.into()) }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the saved states and rows during a restore.
 
 use std::{
-    io::{self, Read, Seek},
+    io::{self, Read, Seek, SeekFrom},
     sync::{Arc, Mutex},
 };
 
@@ -9,14 +9,17 @@ use bytes::Bytes;
 
 use super::{
     SnapshotError, blocking,
-    codec::invalid,
+    codec::{Encoder, invalid},
     file::{IndexedChild, Location},
     spool::Slot,
 };
 use crate::{
-    node::features::snapshot::{SavedChild, SavedRow},
+    node::features::snapshot::{ClusterSnapshot, SavedChild, SavedRow},
     store::lock,
 };
+
+/// The last bytes of a snapshot file, which identify it.
+pub(super) type Checksum = [u8; 8];
 
 pub(super) trait ReadSeek: Read + Seek + Send {}
 
@@ -56,6 +59,24 @@ impl Source {
         .await
     }
 
+    /// Returns the checksum at the end of the file. A snapshot in memory has that of the file which it would be written to.
+    pub(super) async fn checksum(
+        &self,
+        snapshot: &ClusterSnapshot,
+    ) -> Result<Checksum, SnapshotError> {
+        if self.0.is_none() {
+            return Ok(checksum_of(snapshot));
+        }
+
+        self.read(|file| {
+            let mut checksum = Checksum::default();
+            file.seek(SeekFrom::End(-8))?;
+            file.read_exact(&mut checksum)?;
+            Ok(checksum)
+        })
+        .await
+    }
+
     async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut dyn ReadSeek) -> io::Result<T> + Send + 'static,
@@ -66,4 +87,19 @@ impl Source {
         };
         result.map_err(|error| SnapshotError::File { reason: error.to_string() })
     }
+}
+
+/// Encodes one item at a time, so that the states are not copied all at once.
+fn checksum_of(snapshot: &ClusterSnapshot) -> Checksum {
+    let (mut encoder, _header) = Encoder::begin(snapshot, snapshot.rows.len());
+    for chunk in &snapshot.rows {
+        encoder.item(chunk);
+    }
+
+    encoder.head(snapshot, snapshot.children.len());
+    for child in &snapshot.children {
+        encoder.item(child);
+    }
+
+    encoder.finish(snapshot).last_chunk().copied().unwrap_or_default()
 }

@@ -219,6 +219,9 @@ pub(in crate::runtime::operations) fn convert(error: SnapshotError) -> ChildStat
         SnapshotError::File { reason } | SnapshotError::NoQuorum { reason } => {
             ChildStateError::Backend(unavailable(&reason))
         }
+        SnapshotError::OtherSnapshot { .. } => {
+            ChildStateError::Backend(unavailable(&error.to_string()))
+        }
         SnapshotError::CannotRun { id, reason, .. }
         | SnapshotError::NotOverwritten { id, reason } => ChildStateError::Refused { id, reason },
     }
