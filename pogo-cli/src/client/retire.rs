@@ -21,8 +21,8 @@ use crate::text::{printable_name, segment};
 /// For a job, the kind is the name that was passed to `singleton`, `cron`, `tasks` or `tasks_from`. The command deletes
 /// its children with their state, including paused and idle ones, and the poller KIND.list.
 ///
-/// A sharded kind loses its entities and shards. The pending messages and effects of those entities are lost, and
-/// messages to them wait until they are dropped.
+/// A sharded kind loses its entities and shards. The pending messages and effects of those entities are lost.
+/// The command is refused while an entity of another kind has a pending message for the kind.
 #[derive(Debug, Args)]
 pub(crate) struct RetireArgs {
     /// The kind

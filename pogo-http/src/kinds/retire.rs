@@ -1,6 +1,6 @@
 //! Handler for `DELETE /v1/kinds/{kind}`, which retires a kind.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use axum::{
     Json,
@@ -9,7 +9,7 @@ use axum::{
 };
 use pogo_core::{id::Kind, runtime::RetireError};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{Interface, error::ApiError, routes::extract::QueryParams};
 
@@ -45,19 +45,33 @@ pub(crate) async fn retire(
 ) -> Result<Json<Retirement>, ApiError> {
     let kind = Kind::new(kind?.0)?;
 
-    let mut deleted = 0;
-    let retirement = api.supervisor()?.retire_kind(&kind, query.confirm, |count| deleted = count);
-    let is_finished = match timeout(STEP, retirement).await {
-        Ok(result) => result.map(|()| true)?,
-        Err(_late) if deleted > 0 => false,
-        Err(_late) => {
-            let error = format!(
-                "the backend has confirmed no deletion within {STEP:?}: repeat the request"
-            );
-            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error));
+    let (sender, mut progress) = watch::channel(0);
+    let report = |count| sender.send_modify(|deleted| *deleted = count);
+    let mut retirement = pin!(api.supervisor()?.retire_kind(&kind, query.confirm, report));
+
+    loop {
+        let result = timeout(STEP, &mut retirement).await;
+        let has_progressed = progress.has_changed().unwrap_or_default();
+        let deleted = *progress.borrow_and_update();
+
+        match result {
+            Ok(result) => {
+                result?;
+                return Ok(Json(Retirement { deleted, is_finished: true }));
+            }
+            Err(_late) if deleted > 0 => {
+                return Ok(Json(Retirement { deleted, is_finished: false }));
+            }
+            // Another request would begin the search for pending messages again.
+            Err(_late) if has_progressed => {}
+            Err(_late) => {
+                let error = format!(
+                    "the backend has confirmed no deletion within {STEP:?}: repeat the request"
+                );
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error));
+            }
         }
-    };
-    Ok(Json(Retirement { deleted, is_finished }))
+    }
 }
 
 impl From<RetireError> for ApiError {
@@ -67,7 +81,9 @@ impl From<RetireError> for ApiError {
             RetireError::NotSharded { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "unknown_kind", text)
             }
-            RetireError::InUse { .. } => Self::new(StatusCode::CONFLICT, "refused", text),
+            RetireError::InUse { .. } | RetireError::PendingMessages { .. } => {
+                Self::new(StatusCode::CONFLICT, "refused", text)
+            }
             RetireError::Unconfirmed { entities: count, .. }
             | RetireError::UnconfirmedChildren { children: count, .. } => {
                 let text =

@@ -38,6 +38,8 @@ impl<B> Supervisor<B> {
         }
 
         self.check_job_unused(kind).await?;
+        self.check_no_senders(kind, || progress(0)).await?;
+
         let children = ids.len() as u64;
         if confirmed.is_none_or(|count| count < children) {
             return Err(RetireError::UnconfirmedChildren { kind: kind.clone(), children });

@@ -8,6 +8,7 @@ mod faults;
 mod limits;
 mod moves;
 mod operations;
+mod retirement;
 mod rollouts;
 mod start_up;
 mod stuck_senders;

@@ -85,6 +85,14 @@ pub(crate) fn pending_effects(checkpoint: &[u8]) -> usize {
     count_effects(&outbox_of(checkpoint))
 }
 
+/// Returns the entities that the outbox of a checkpoint addresses. Any other state has none.
+pub(crate) fn receivers_of(checkpoint: &[u8]) -> Vec<ChildId> {
+    if !checkpoint.starts_with(CHECKPOINT_PREFIX) {
+        return Vec::new();
+    }
+    outbox_of(checkpoint).into_iter().filter_map(|route| Some(route.to.entity?.id)).collect()
+}
+
 /// Returns whether a state record has the checkpoint of an entity.
 pub(crate) fn is_entity_state(record: &Record) -> bool {
     super::state_json(record).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))

@@ -9,6 +9,7 @@ mod forks;
 pub(in crate::runtime) mod listing;
 pub(in crate::runtime) mod retirement;
 pub(in crate::runtime) mod sample;
+mod senders;
 mod states;
 
 use std::{hash::Hash, sync::atomic::Ordering};

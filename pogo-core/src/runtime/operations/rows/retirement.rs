@@ -1,8 +1,8 @@
 //! Removes a kind. A sharded one loses its rows and shards, and any other its [children](super::super::removed_kinds).
 
-use super::mismatch;
+use super::{mismatch, senders::SenderSearch};
 use crate::{
-    id::Kind,
+    id::{ChildId, Kind},
     membership::rows::{COUNT_LIMIT, Census, Home, RowRequest, RowResponse},
     runtime::{
         error::Stopped,
@@ -55,6 +55,24 @@ pub enum RetireError {
         /// The number of its children, including the poller of its list.
         children: u64,
     },
+    /// Entities of other kinds have messages for the kind, which could then be neither delivered nor cancelled. This call has
+    /// changed nothing.
+    #[error(
+        "messages to the kind {kind:?} are pending, for example in {}: run the kind again until they are delivered or cancelled, \
+         or delete their senders",
+        quoted(senders)
+    )]
+    #[non_exhaustive]
+    PendingMessages {
+        /// The kind.
+        kind: Kind,
+        /// Up to five of the senders.
+        senders: Vec<ChildId>,
+    },
+}
+
+fn quoted(ids: &[ChildId]) -> String {
+    ids.iter().map(|id| format!("{id:?}")).collect::<Vec<_>>().join(", ")
 }
 
 impl From<Stopped> for RetireError {
@@ -75,9 +93,10 @@ impl<B> Supervisor<B> {
     ///
     /// `confirmed` is the most entities or children that the caller expects to lose. An estimated count may exceed it by a quarter. Pass
     /// `None` to learn the number from the error. The method calls `progress` with the number of rows or children that it has deleted so far.
+    /// That is zero while it searches the outboxes of other kinds.
     ///
     /// # Errors
-    /// Returns [`RetireError`], for example while a member runs the kind.
+    /// Returns [`RetireError`], for example while a member runs the kind, or while an entity of another kind has a message for it.
     ///
     /// # Cancel safety
     /// If the future is dropped, only some entities or children may have been deleted. Repeat the call to finish.
@@ -91,6 +110,7 @@ impl<B> Supervisor<B> {
             return self.retire_children(kind, confirmed, progress).await;
         };
         self.check_unused(kind).await?;
+        self.check_no_senders(kind, || progress(0)).await?;
 
         let is_estimate = entities >= COUNT_LIMIT.into();
         let tolerance = if is_estimate { entities / 5 } else { 0 };
@@ -135,6 +155,21 @@ impl<B> Supervisor<B> {
         user.map_or(Ok(()), |it| {
             Err(RetireError::InUse { kind: kind.clone(), member: it.id.name.to_string() })
         })
+    }
+
+    /// Fails if a message is on its way to the kind. No member runs the kind, so a later message cannot have been applied.
+    pub(in crate::runtime) async fn check_no_senders(
+        &self,
+        kind: &Kind,
+        on_response: impl FnMut(),
+    ) -> Result<(), RetireError> {
+        let senders = SenderSearch::new(self, kind, on_response).run().await?;
+        if !senders.is_empty() {
+            return Err(RetireError::PendingMessages { kind: kind.clone(), senders });
+        }
+
+        // A member may have joined during the search.
+        self.check_unused(kind).await
     }
 
     /// Members forget the home with the first shard, so that one is last.
