@@ -102,7 +102,8 @@ fn remedies(report: &RestoreReport) -> Vec<String> {
     lines
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::process::Command;
 
@@ -111,10 +112,10 @@ mod tests {
 
     /// Returns the arguments that a shell passes to `pogo` for the command at the end of `line`.
     fn arguments(line: &str) -> Vec<String> {
-        let command = line[line.find("pogo ").unwrap()..].trim_end();
-        let command = if line.contains("run `") { &command[..command.len() - 1] } else { command };
+        let (_, words) = line.split_once("pogo ").unwrap();
+        let words = words.strip_suffix("`\n").unwrap_or(words);
 
-        let script = format!("pogo() {{ printf '%s\\n' \"$@\"; }}; {command}");
+        let script = format!("printf '%s\\n' {words}");
         let output = Command::new("sh").args(["-c", &script]).output().unwrap();
         String::from_utf8(output.stdout).unwrap().lines().map(exact_name).collect()
     }

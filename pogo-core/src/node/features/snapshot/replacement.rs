@@ -124,7 +124,7 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
         return Some(Obstacle::Permanent("this member has not reached its cluster".to_owned()));
     }
     let name = node.absent_members(Some(spec)).pop_first()?;
-    let forget = Advice::new("forget").operand(&name);
+    let forget = Advice::new("forget").operand(name.as_str());
     Some(Obstacle::Permanent(format!(
         "the failed member {name} may still run it: restart that member, or use `{forget}` if its process has ended"
     )))
