@@ -5,6 +5,8 @@ pub(crate) mod counter;
 pub(crate) mod entity;
 pub(crate) mod entity_load;
 pub mod idle;
+#[cfg(feature = "postgres")]
+pub(crate) mod payer;
 pub mod service_monitor;
 #[cfg(feature = "postgres")]
 pub(crate) mod tally;

@@ -10,6 +10,8 @@ use pogo::{
 use pogo_core::runtime::EntitySettings;
 use serde::{Deserialize, Serialize};
 
+use super::payer::Payer;
+
 /// The kinds that an agent of the benchmark offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Tallies {
@@ -17,6 +19,7 @@ pub(crate) enum Tallies {
     Rows,
     /// Twenty sharded kinds without entities.
     Unused,
+    Payers,
 }
 
 impl Tallies {
@@ -29,6 +32,7 @@ impl Tallies {
             Self::Children => builder.kind(Tally::<false>::kind(())),
             Self::Rows => builder.kind(Tally::<true>::kind(())),
             Self::Unused => unused!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19),
+            Self::Payers => builder.kind(Payer::kind(())),
         }
     }
 }

@@ -118,7 +118,7 @@ impl Cluster {
     async fn settle(&self) -> Result<(), ChildError> {
         let shards = match self.tallies {
             Tallies::Children => 0,
-            Tallies::Rows => SHARDS,
+            Tallies::Rows | Tallies::Payers => SHARDS,
             Tallies::Unused => 20 * SHARDS,
         };
         let agent = self.fleet.members().first().ok_or("no agent is running")?.client;

@@ -5,6 +5,7 @@
 mod callers;
 mod cluster;
 mod cpu;
+mod outage;
 mod server;
 mod table;
 
@@ -66,6 +67,7 @@ impl Trial<'_> {
         // The idle phase is first, so that it includes no vacuum after the others.
         self.compare_idle().await.map_err(failed("idle"))?;
         self.compare_calls().await.map_err(failed("calls"))?;
+        self.compare_outage(rows).await.map_err(failed("outage"))?;
         self.compare_joins(rows).await.map_err(failed("joins"))
     }
 
