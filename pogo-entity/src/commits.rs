@@ -14,7 +14,8 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
 use pogo_core::{
     runtime::{
-        BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo, internal::sharding,
+        BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo,
+        internal::sharding::{self, Workload},
     },
     spec::limits,
 };
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::{
     Cause, Response,
+    copy_on_write::CopyOnWrite,
     error::Failure,
     gate,
     kind::{EntityChild, Settings},
@@ -60,7 +62,7 @@ type Replies = Vec<(ReplyTo<Response>, Response, Basis, Option<Timed>)>;
 /// The write or confirmation in flight, and the replies that wait for it.
 struct Write {
     /// Resolves to the stored contents, or to `None` for a confirmation.
-    result: BoxFuture<'static, Result<Option<Contents>, CheckpointError>>,
+    result: BoxFuture<'static, Result<Option<CopyOnWrite<Contents>>, CheckpointError>>,
     has_changes: bool,
     /// The child's alarm afterwards.
     wake: Option<Time>,
@@ -77,9 +79,9 @@ pub(crate) struct Retry {
 pub(crate) struct Commits {
     child: EntityChild,
     settings: &'static Settings,
-    pub(crate) stored: Contents,
+    pub(crate) stored: CopyOnWrite<Contents>,
     /// The contents after the latest successful turn.
-    pub(crate) draft: Contents,
+    pub(crate) draft: CopyOnWrite<Contents>,
     /// The origin of the draft's changes that no write covers yet.
     changes: Option<Origin>,
     /// Until when their write waits for further turns.
@@ -100,6 +102,8 @@ pub(crate) struct Commits {
     pub(crate) is_refusing: bool,
     /// The number of refused writes that the entity's condition does not reflect yet.
     pub(crate) refused_writes: u32,
+    /// Whether the host expects a checkpoint with an outbox, or without a state.
+    has_reported_work: bool,
     pub(crate) meter: Meter,
     pub(crate) relay: Relay,
     /// `None` until a member watches this run.
@@ -117,6 +121,7 @@ impl Commits {
     ) -> Self {
         // Only a failed handler leaves the child's alarm behind the entity's.
         let retry = stored.alarm.zip(wake).filter(|(alarm, at)| alarm < at);
+        let stored = CopyOnWrite::new(stored);
         Self {
             child,
             settings,
@@ -133,6 +138,7 @@ impl Commits {
             refusal: None,
             is_refusing: false,
             refused_writes: 0,
+            has_reported_work: false,
             meter,
             relay,
             waiters: None,
@@ -325,7 +331,8 @@ impl Commits {
         let keeps_alarm = is_early_enough && !self.is_wake_spent;
         let wake = if keeps_alarm { self.wake } else { needed };
         let child = self.child.clone();
-        let stored = self.draft.clone().with_format();
+        self.draft.update_format();
+        let stored = self.draft.clone();
         let alarm = wake.map(SystemTime::from);
         let kind = match origin {
             Origin::Entity => CommitKind::Unranked(alarm),
@@ -333,10 +340,16 @@ impl Commits {
             Origin::Client => CommitKind::WithAlarm(alarm),
         };
         let outbox = self.relay.status_for_checkpoint(&stored.outbox);
+        let workload = stored.workload();
+        // Each notice may wake the driver's thread, so the usual workload is reported only if it is a change.
+        let had_work = mem::replace(&mut self.has_reported_work, workload != Workload::None);
+        if had_work || self.has_reported_work {
+            sharding::report_workload(&child, workload, outbox);
+        }
+
         let guards = mem::take(&mut self.guards);
         let result = Box::pin(async move {
-            sharding::report_workload(&child, stored.workload(), outbox);
-            child.commit(&stored, kind).await?;
+            child.commit(&*stored, kind).await?;
             drop(guards);
             Ok(Some(stored))
         });
@@ -344,7 +357,10 @@ impl Commits {
             Some(Write { result, has_changes: true, wake, replies: mem::take(&mut self.waiting) });
     }
 
-    fn end_write(&mut self, result: Result<Option<Contents>, CheckpointError>) -> Exit {
+    fn end_write(
+        &mut self,
+        result: Result<Option<CopyOnWrite<Contents>>, CheckpointError>,
+    ) -> Exit {
         let Some(write) = self.write.take() else { return Ok(()) };
         match result {
             Ok(Some(contents)) => {

@@ -81,6 +81,7 @@ mod attempts;
 mod call;
 mod commits;
 mod context;
+mod copy_on_write;
 mod definition;
 mod effect;
 mod entity;

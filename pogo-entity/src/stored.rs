@@ -84,10 +84,9 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Returns the contents with the oldest format that can hold them.
-    pub(crate) fn with_format(self) -> Self {
-        let entity_format = if self.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
-        Self { entity_format, ..self }
+    /// Chooses the oldest format that can hold the contents.
+    pub(crate) fn update_format(&mut self) {
+        self.entity_format = if self.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
     }
 
     fn has_messages(&self) -> bool {
@@ -194,8 +193,9 @@ pub struct Stored<E> {
 }
 
 impl<E> Stored<E> {
-    pub(crate) fn new(contents: Contents) -> Self {
-        Self { contents: contents.with_format(), is_bare: false, entity: PhantomData }
+    pub(crate) fn new(mut contents: Contents) -> Self {
+        contents.update_format();
+        Self { contents, is_bare: false, entity: PhantomData }
     }
 
     pub(crate) fn erase(self) -> Box<Stored<()>> {

@@ -202,6 +202,9 @@ impl Host {
 
         if let Some((lane, _)) = next_operation(slot) {
             self.batches(lane).queue.push_back(id.clone());
+        } else {
+            // Most entities are idle, and would keep this buffer for nothing.
+            slot.operations.shrink_to_fit();
         }
         self.conclude(id, &operation, outcome);
         self.remove_if_finished(id);

@@ -107,9 +107,10 @@ impl Candidates {
 }
 
 impl Host {
-    /// Updates the position of an entity that has just been used.
+    /// Updates the position and the next review of an entity that has just been used.
     pub(super) fn rank(&mut self, id: &ChildId) {
         self.rank_from(id, self.now.mono);
+        self.arm_review(id);
     }
 
     fn rank_from(&mut self, id: &ChildId, used: Timestamp) {

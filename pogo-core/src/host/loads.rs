@@ -130,11 +130,19 @@ impl Host {
         let alarm = slot.row.notes.alarm;
         let outbox = slot.row.notes.outbox;
 
-        let args = Args::from_value(&Value::Null);
+        // The runs of a kind share one spec. They take their ids from `child`.
+        let new_spec = || {
+            let args = Args::from_value(&Value::Null);
+            Arc::new(ChildSpec::of_kind(id.clone(), slot.kind.clone(), args))
+        };
+        let kind = self.kinds.get_mut(&slot.kind);
+        let spec =
+            kind.map_or_else(new_spec, |kind| Arc::clone(kind.spec.get_or_insert_with(new_spec)));
+
         let start = StartChild {
             child: id.clone(),
             run: slot.run,
-            spec: Arc::new(ChildSpec::of_kind(id.clone(), slot.kind.clone(), args)),
+            spec,
             attempt: 1,
             inherited,
             token: None,
@@ -144,6 +152,5 @@ impl Host {
         self.emit(Effect::Woken(id.clone(), Ok(())));
 
         self.rank(id);
-        self.arm_review(id);
     }
 }

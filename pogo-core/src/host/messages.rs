@@ -26,7 +26,7 @@ pub(crate) enum HostInput {
     Shard(Output),
     /// What an entity's run would report to the node if it were a child.
     Run(Input),
-    /// Describes the entity's next checkpoint.
+    /// Describes the entity's further checkpoints.
     Workload(ChildId, Workload, OutboxStatus),
     /// Describes the outbox in the entity's latest checkpoint anew.
     Outbox(ChildId, OutboxStatus),

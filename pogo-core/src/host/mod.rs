@@ -31,6 +31,7 @@ mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
@@ -49,6 +50,7 @@ pub use self::{
 use crate::{
     id::{ChildId, Kind, RunId},
     random::Rng,
+    spec::ChildSpec,
     time::{Deadlines, Now, Timestamp},
 };
 
@@ -89,6 +91,8 @@ struct HostedKind {
     /// The local shards that are not stopping, by their index.
     serving: BTreeMap<u16, RunId>,
     schedule: Schedule,
+    /// The spec of all its runs. Its id is that of the first one, and has no meaning.
+    spec: Option<Arc<ChildSpec>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

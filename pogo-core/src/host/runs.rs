@@ -147,11 +147,21 @@ impl Host {
         }
     }
 
-    /// All reviews of a second share one timeout, and therefore one store request.
+    /// Arms the next review, unless the entity needs none. All reviews of a second share one timeout, and therefore one store request.
     pub(super) fn arm_review(&mut self, id: &ChildId) {
+        let Some(slot) = self.slots.get(id) else { return };
+        let is_plain = slot.row.exists()
+            && !slot.row.is_due(self.now.wall)
+            && slot.row.notes.workload == Workload::None
+            && slot.watched_until <= self.now.mono
+            && self.kinds.get(&slot.kind).is_some_and(|kind| kind.is_gated);
+        if is_plain {
+            return self.timers.disarm(Timer::Review(id.clone()));
+        }
+
         let fraction = Duration::from_nanos(self.now.mono.as_nanos() % 1_000_000_000);
         let at = self.now.mono.earlier_by(fraction) + REVIEW_INTERVAL;
-        self.timers.arm(Timer::Review(id.clone()), at);
+        self.timers.arm_by(Timer::Review(id.clone()), at);
     }
 
     /// Makes the periodic checks of a running entity.

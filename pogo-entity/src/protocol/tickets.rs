@@ -109,6 +109,10 @@ impl<R> Tickets<R> {
         row.floor = row.floor.max(ticket.floor);
         row.deadline = row.deadline.max(ticket.deadline);
         row.outcomes.drain(..row.position(row.floor));
+        // Most rows have one outcome, and the first allocation would be for four.
+        if row.outcomes.is_empty() {
+            row.outcomes.reserve_exact(1);
+        }
         row.outcomes.insert(row.position(ticket.number), (ticket.number, outcome));
     }
 

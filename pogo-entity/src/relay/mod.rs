@@ -9,7 +9,7 @@ mod status;
 use std::{
     collections::{BTreeMap, VecDeque},
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -73,7 +73,7 @@ impl Report {
     }
 }
 
-/// A queue of reports. Unlike a tokio channel, it allocates no buffer in an entity that sends nothing.
+/// A queue of reports.
 #[derive(Default)]
 pub(crate) struct Reports {
     queue: Mutex<VecDeque<Report>>,
@@ -173,7 +173,8 @@ impl Progress {
 pub(crate) struct Relay {
     child: EntityChild,
     kind: Arc<dyn Kind>,
-    pub(crate) reports: Arc<Reports>,
+    /// Most entities send nothing, so this is allocated on first use.
+    reports: OnceLock<Arc<Reports>>,
     channels: BTreeMap<UniqueId, Progress>,
     has_dispatched: bool,
     /// What the host knows about the outbox.
@@ -186,7 +187,7 @@ impl Relay {
             reported: sharding::first_outbox(&child),
             child,
             kind,
-            reports: Arc::default(),
+            reports: OnceLock::new(),
             channels: BTreeMap::new(),
             has_dispatched: false,
         }
@@ -238,6 +239,10 @@ impl Relay {
         progress
     }
 
+    pub(crate) fn reports(&self) -> Arc<Reports> {
+        Arc::clone(self.reports.get_or_init(Arc::default))
+    }
+
     pub(crate) fn has_channels(&self) -> bool {
         !self.channels.is_empty()
     }
@@ -265,7 +270,7 @@ impl Relay {
         progress.attempts = progress.attempts.saturating_add(1);
         let (handle, interruption) = AbortHandle::new_pair();
         progress.in_flight = Some(handle);
-        let reports = Arc::clone(&self.reports);
+        let reports = self.reports();
         self.child.spawn(async move { reports.push(attempt.run(interruption).await) });
     }
 

@@ -60,7 +60,8 @@ impl Runner<'_> {
     }
 
     async fn take_alarm_turn(&mut self) -> Result<(), Failure> {
-        self.commits.draft.expire(self.now());
+        let now = self.now();
+        self.commits.draft.expire(now);
         let instance = self.begin_turn(None);
         let span = tracing::info_span!(target: LOG, "alarm", entity = %pogo_core::invisible::Escaped(self.child.id()));
         let turn = async move {

@@ -43,7 +43,6 @@ enum Source {
 /// Serves the sources round-robin. After an alarm or a report, waiting requests get as much time as that has taken.
 pub(super) struct Events<'a> {
     child: &'a EntityChild,
-    reports: Arc<Reports>,
     last: Source,
     /// When the last event began, if it was an alarm or a report.
     began: Option<Instant>,
@@ -53,8 +52,8 @@ pub(super) struct Events<'a> {
 }
 
 impl<'a> Events<'a> {
-    pub(super) const fn new(child: &'a EntityChild, reports: Arc<Reports>) -> Self {
-        Self { child, reports, last: Source::Mailbox, began: None, share_ends: None, recheck: None }
+    pub(super) const fn new(child: &'a EntityChild) -> Self {
+        Self { child, last: Source::Mailbox, began: None, share_ends: None, recheck: None }
     }
 
     /// Sets or cancels the time of the next [`Event::Recheck`].
@@ -64,13 +63,15 @@ impl<'a> Events<'a> {
         }
     }
 
-    /// Waits for the next event. Only an entity that `is_sending` can get a report.
+    /// Waits for the next event. Only an entity that is sending has `reports`.
     ///
     /// This method is cancel safe.
-    pub(super) async fn next(&mut self, is_sending: bool) -> Event {
+    pub(super) async fn next(&mut self, reports: Option<Arc<Reports>>) -> Event {
         let order = self.order();
         let mut alarm = pin!(self.child.alarm().map(|_| Event::Alarm));
-        let mut report = pin!(self.reports.next().map(|it| Event::Report(Box::new(it))));
+        // This future is boxed, because most entities send nothing.
+        let mut report = reports
+            .map(|reports| Box::pin(async move { Event::Report(Box::new(reports.next().await)) }));
         let mut request =
             pin!(self.child.next_request::<AnyEntity>().map(|next| {
                 next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
@@ -79,8 +80,9 @@ impl<'a> Events<'a> {
             for source in order {
                 let polled = match source {
                     Source::Alarm => alarm.as_mut().poll(cx),
-                    Source::Reports if is_sending => report.as_mut().poll(cx),
-                    Source::Reports => Poll::Pending,
+                    Source::Reports => {
+                        report.as_mut().map_or(Poll::Pending, |next| next.as_mut().poll(cx))
+                    }
                     Source::Mailbox => request.as_mut().poll(cx),
                 };
                 if let Poll::Ready(event) = polled {

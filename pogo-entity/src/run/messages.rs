@@ -99,7 +99,8 @@ impl Runner<'_> {
         if admission.is_current {
             senders.note_batch(batch);
         }
-        self.commits.draft.expire(self.now());
+        let now = self.now();
+        self.commits.draft.expire(now);
         if admission.has_forgotten {
             self.commits.mark_dirty(Origin::Entity);
         }
@@ -137,7 +138,7 @@ impl Runner<'_> {
     /// Marks the harmless channels in the draft, because this run has taken its last turn.
     pub(super) fn hand_over_harmless(&mut self) {
         let Some(senders) = &self.senders else { return };
-        let draft = &mut self.commits.draft;
+        let draft = &mut *self.commits.draft;
         let room = space::TOTAL_BYTES.saturating_sub(draft.state_bytes() + draft.record_bytes());
 
         let marked = senders.harmless.iter().filter(|it| draft.inbox.mark_harmless(**it));
@@ -278,7 +279,7 @@ impl Runner<'_> {
 
     /// Names the sender in its row, if there is room.
     fn record_sender(&mut self, Batch { header, sender, .. }: &Batch) {
-        let draft = &mut self.commits.draft;
+        let draft = &mut *self.commits.draft;
         if let Some(sender) = sender
             && draft.inbox.lacks_sender(header.channel)
             && draft.reserve(sender_bytes(sender)).is_ok()

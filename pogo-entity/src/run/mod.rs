@@ -90,32 +90,18 @@ pub(crate) fn start(
     }
 }
 
+/// The start and the end are boxed, because every waiting entity would pay for their size.
 async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit {
-    let mut runner = Runner::load(&kind, &child, stored).await?;
+    let mut runner = Box::pin(Runner::load(&kind, &child, stored)).await?;
     runner.check_spec();
     runner.check_fields();
     runner.date_effects();
     runner.publish_condition();
+
     child.ready();
     runner.commits.dispatch_if_stored();
     CURRENT.scope(child.id().clone(), runner.serve()).await?;
-    runner.commits.flush().await?;
-    if let Some(waiters) = &mut runner.commits.waiters {
-        // The watching members then turn to the next run.
-        waiters.wake();
-    }
-
-    let reason = child.stopping().await;
-    if matches!(
-        reason,
-        StopReason::Moving { .. } | StopReason::Draining | StopReason::SupervisorStopped
-    ) {
-        runner.hand_over_harmless();
-        runner.commits.flush().await?;
-    } else if reason == StopReason::Idle && runner.commits.stored.is_vacant(|| runner.now()) {
-        child.finished();
-    }
-    Ok(())
+    Box::pin(runner.finish()).await
 }
 
 impl<'a> Runner<'a> {
@@ -192,10 +178,10 @@ impl<'a> Runner<'a> {
     /// Starts the age of the effects that release 0.5.0 has stored. It is stored at once, or each move would reset it.
     fn date_effects(&mut self) {
         let now = self.now();
-        let draft = &mut self.commits.draft;
-        if let Some(dated) = draft.outbox.with_start_times(now)
-            && draft.reserve(dated.bytes() - draft.outbox.bytes()).is_ok()
-        {
+        let Some(dated) = self.commits.draft.outbox.with_start_times(now) else { return };
+
+        let draft = &mut *self.commits.draft;
+        if draft.reserve(dated.bytes() - draft.outbox.bytes()).is_ok() {
             draft.outbox = dated;
             self.commits.mark_dirty(Origin::Entity);
         }
@@ -206,25 +192,52 @@ impl<'a> Runner<'a> {
     }
 
     async fn serve(&mut self) -> Exit {
-        let mut events = Events::new(self.child, Arc::clone(&self.commits.relay.reports));
+        let mut events = Events::new(self.child);
         loop {
             if self.commits.is_full() {
                 // Further requests stay in the mailbox, which is bounded.
                 self.commits.flush().await?;
                 self.publish_condition();
             }
+
             events.recheck_at(self.condition.next_expiry());
             let is_sending = !self.commits.draft.outbox.is_empty()
                 || !self.commits.stored.outbox.is_empty()
                 || self.commits.relay.has_channels();
-            let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
-            if matches!(next, Some(Event::Stop)) {
-                return Ok(());
-            }
-            // The future is boxed, because every waiting entity would pay for its size.
-            Box::pin(self.on_event(next)).await?;
+            let reports = is_sending.then(|| self.commits.relay.reports());
+
+            // Every waiting entity would pay for the size of an event and its turn, unless both are boxed before the next wait.
+            let turn = {
+                let next = self.commits.until_reset(pin!(events.next(reports))).await?;
+                if matches!(next, Some(Event::Stop)) {
+                    return Ok(());
+                }
+                Box::pin(self.on_event(next))
+            };
+            turn.await?;
             self.publish_condition();
         }
+    }
+
+    /// Stores the last changes, and waits for the stop.
+    async fn finish(&mut self) -> Exit {
+        self.commits.flush().await?;
+        if let Some(waiters) = &mut self.commits.waiters {
+            // The watching members then turn to the next run.
+            waiters.wake();
+        }
+
+        let reason = self.child.stopping().await;
+        if matches!(
+            reason,
+            StopReason::Moving { .. } | StopReason::Draining | StopReason::SupervisorStopped
+        ) {
+            self.hand_over_harmless();
+            self.commits.flush().await?;
+        } else if reason == StopReason::Idle && self.commits.stored.is_vacant(|| self.now()) {
+            self.child.finished();
+        }
+        Ok(())
     }
 
     /// `None` stands for a reset of the draft. As after a recheck, only the condition needs an update.

@@ -13,7 +13,8 @@ use crate::{
 impl Runner<'_> {
     /// Changes only the draft. The relay interrupts the item's attempt once that is stored.
     pub(super) fn on_drop(&mut self, place: Place, to: ReplyTo<Response>) {
-        self.commits.draft.expire(self.now());
+        let now = self.now();
+        self.commits.draft.expire(now);
         let generations = self.senders.as_mut().map(|it| &mut it.generations);
         let response = match self.commits.draft.drop_item(place, generations) {
             Ok(true) => {

@@ -166,17 +166,15 @@ impl Runner<'_> {
             return Err(self.keys_full("make the state and the replies smaller"));
         }
         self.apply_request(next, added)?;
-        self.commits.draft.keys.insert(
-            key,
-            self.now().after(self.settings.key_lifetime),
-            reply.cloned(),
-        );
+        let expiry = self.now().after(self.settings.key_lifetime);
+        self.commits.draft.keys.insert(key, expiry, reply.cloned());
         Ok(())
     }
 
     fn record_rejection(&mut self, key: Key) -> Result<(), Failure> {
         self.commits.draft.reserve(keys::ENTRY_BYTES)?;
-        self.commits.draft.rejections.insert(key, self.now().after(self.settings.key_lifetime));
+        let expiry = self.now().after(self.settings.key_lifetime);
+        self.commits.draft.rejections.insert(key, expiry);
         self.commits.mark_dirty(Origin::Entity);
         Ok(())
     }

@@ -90,7 +90,7 @@ impl Runner<'_> {
 
     /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
     fn park(&mut self, item: &Item, result: &Raw) -> bool {
-        let draft = &mut self.commits.draft;
+        let draft = &mut *self.commits.draft;
         let parked =
             Item { then: item.then.clone(), ..Item::new(item.name.clone(), Raw::clone(result)) };
         let added = draft.outbox.check_parking(&parked, item.bytes());

@@ -125,7 +125,7 @@ impl<'a> Runner<'a> {
     pub(super) fn apply(&mut self, next: Next, room: Room) -> Result<(), Failure> {
         let state_bytes = next.state_bytes();
         let (json, instance) = next.state.unzip();
-        let draft = &mut self.commits.draft;
+        let draft = &mut *self.commits.draft;
         let items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
         let item_bytes = draft.outbox.check_room(&items, room.outbox_reserve)?;
         draft.make_room(state_bytes.saturating_sub(room.removed), room.added + item_bytes)?;

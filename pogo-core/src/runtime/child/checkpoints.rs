@@ -77,7 +77,7 @@ impl Checkpoints {
 
     fn close(&mut self, number: u64) {
         if let Some(index) = self.position(number) {
-            self.open.remove(index);
+            short_queue::remove(&mut self.open, index);
         }
     }
 

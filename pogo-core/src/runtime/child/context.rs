@@ -296,7 +296,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// to another eligible member with that state.
     #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
-        let state = self.run.start.inherited.as_ref().map(decode).transpose();
+        let state = self.run.inherited_checkpoint().as_ref().map(decode).transpose();
         if TypeId::of::<S>() != TypeId::of::<()>() {
             self.run.record_read(matches!(state, Ok(Some(_))));
         }

@@ -38,10 +38,10 @@ use super::{
     mailbox::Mailbox,
     poll_gate::Gate,
     reason::{error_text, panic_text, shorten},
+    sharding::LoadedRow,
     subtasks::Subtasks,
 };
 use crate::{
-    host::OutboxStatus,
     id::MemberName,
     invisible::Escaped,
     node::{AlarmChange, ExitReason, RunEnd, StartChild, StateUsage, StopReason},
@@ -112,6 +112,8 @@ pub(in crate::runtime) struct Control {
     /// Whether the child's future, its tasks and its blocking closures have been dropped.
     pub(super) is_over: bool,
     rare: Option<Box<Rare>>,
+    /// What a sharded entity starts with, until it has taken that.
+    pub(super) loaded: Option<Box<LoadedRow>>,
 }
 
 /// The state that few runs need. It is allocated on first use.
@@ -122,8 +124,6 @@ pub(super) struct Rare {
     pub(super) closures: Closures,
     /// The runtime of an isolated run, until the child's future has ended.
     pub(super) own_runtime: Option<Handle>,
-    /// The outbox in the row from which a sharded entity was started.
-    pub(super) outbox: Option<Box<OutboxStatus>>,
     /// The grace period, if it has changed since the start.
     shutdown: Option<Shutdown>,
 }

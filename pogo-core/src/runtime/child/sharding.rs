@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::{
@@ -84,18 +85,28 @@ pub(in crate::runtime) fn shard_spec(
     Ok(spec.shutdown(template.shutdown).exclusivity(Exclusivity::Available))
 }
 
+/// The row from which a sharded entity starts. Its run takes each part once, so that it keeps no second copy of its state.
+#[derive(Debug, Default)]
+pub(super) struct LoadedRow {
+    checkpoint: Option<Bytes>,
+    outbox: OutboxStatus,
+}
+
 impl Run {
-    pub(in crate::runtime) fn inherit_outbox(&self, outbox: OutboxStatus) {
-        if outbox != OutboxStatus::default() {
-            self.control().rare().outbox = Some(Box::new(outbox));
-        }
+    pub(in crate::runtime) fn inherit_row(&self, checkpoint: Option<Bytes>, outbox: OutboxStatus) {
+        self.control().loaded = Some(Box::new(LoadedRow { checkpoint, outbox }));
+    }
+
+    /// Returns the inherited checkpoint. That of a sharded entity is returned only once.
+    pub(super) fn inherited_checkpoint(&self) -> Option<Bytes> {
+        self.start.inherited.clone().or_else(|| self.control().loaded.as_mut()?.checkpoint.take())
     }
 }
 
 impl<S> ChildContext<S> {
-    pub(in crate::runtime) fn take_inherited_outbox(&self) -> Option<Box<OutboxStatus>> {
-        let mut control = self.run.control();
-        if control.has_rare() { control.rare().outbox.take() } else { None }
+    /// Returns the inherited outbox, and frees the rest of the row.
+    pub(in crate::runtime) fn take_inherited_outbox(&self) -> OutboxStatus {
+        self.run.control().loaded.take().unwrap_or_default().outbox
     }
 
     /// Sends an input about this entity to the host. Does nothing if the entity is a child.

@@ -144,10 +144,11 @@ impl Hosting {
                 self.send(HostNotice::Node(Input::ChildHealth { child, run, unhealthy }));
             }
             Effect::Node(input) => self.send(HostNotice::Node(input)),
-            Effect::Start(start, alarm, outbox) => {
+            Effect::Start(mut start, alarm, outbox) => {
+                let checkpoint = start.inherited.take();
                 let run = runs.add(self.member.clone(), start, None);
                 run.inherit_alarm(alarm);
-                run.inherit_outbox(outbox);
+                run.inherit_row(checkpoint, outbox);
             }
             Effect::Run(output) => {
                 if let Output::StopChild { run, .. } = &output

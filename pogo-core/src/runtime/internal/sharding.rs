@@ -79,7 +79,7 @@ pub async fn first_alarm<S>(entity: &ChildContext<S>) -> Result<Option<SystemTim
     if is_hosted(entity) { Ok(entity.inherited_alarm()) } else { entity.alarm_time().await }
 }
 
-/// Describes the entity's next checkpoint to its host, if it has one.
+/// Describes the entity's further checkpoints to its host, if it has one. Until the first call, they have no workload.
 pub fn report_workload<S>(entity: &ChildContext<S>, workload: Workload, outbox: OutboxStatus) {
     entity.notify_host(|id| HostInput::Workload(id, workload, outbox));
 }
@@ -89,9 +89,10 @@ pub fn report_outbox<S>(entity: &ChildContext<S>, outbox: OutboxStatus) {
     entity.notify_host(|id| HostInput::Outbox(id, outbox));
 }
 
-/// Returns what the previous run has reported about the outbox of an entity that is starting. Call this once.
+/// Returns what the previous run has reported about the outbox of an entity that is starting. Call this once, after
+/// [`ChildContext::inherited`].
 pub fn first_outbox<S>(entity: &ChildContext<S>) -> OutboxStatus {
-    entity.take_inherited_outbox().map_or_else(OutboxStatus::default, |outbox| *outbox)
+    entity.take_inherited_outbox()
 }
 
 /// Notifies the entity's host, if it has one, that a member has begun or renewed a watch.

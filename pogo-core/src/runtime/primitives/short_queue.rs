@@ -9,3 +9,12 @@ pub(in crate::runtime) fn push<T>(queue: &mut VecDeque<T>, item: T) {
     }
     queue.push_back(item);
 }
+
+/// Removes the item at `index`. An empty queue frees its buffer, because most runs are idle most of the time.
+pub(in crate::runtime) fn remove<T>(queue: &mut VecDeque<T>, index: usize) -> Option<T> {
+    let item = queue.remove(index);
+    if queue.is_empty() {
+        queue.shrink_to_fit();
+    }
+    item
+}

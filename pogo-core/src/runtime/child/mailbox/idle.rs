@@ -1,12 +1,12 @@
 //! Detects that a run is idle, and closes its mailbox before it stops (R32).
 
 use std::{
-    pin::{Pin, pin},
+    pin::Pin,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use futures_util::future::select;
+use futures_util::{FutureExt, future::select};
 use tokio::{
     sync::futures::Notified,
     time::{Instant, sleep},
@@ -70,21 +70,19 @@ struct Activity {
 }
 
 impl IdleTimer {
-    /// Waits for `arrived`, and requests the stop of the run if the timeout expires first. The future
+    /// Waits for `arrived`, and requests the stop of the run if the timeout expires first. The timer
     /// is boxed, so that it takes no space in children without a timeout.
-    pub(super) fn wait<'a>(
-        &'a self,
-        run: &'a Run,
-        arrived: Notified<'a>,
-    ) -> Pin<Box<impl Future<Output = ()> + 'a>> {
-        Box::pin(async move {
-            let stop = async {
-                self.close_when_idle(run).await;
-                run.notify(Notice::Suspends(run.start.run));
-                std::future::pending::<()>().await;
-            };
-            select(pin!(arrived), pin!(stop)).await;
-        })
+    pub(super) fn wait(
+        &self,
+        run: &Run,
+        arrived: Pin<&mut Notified<'_>>,
+    ) -> impl Future<Output = ()> {
+        let stop = Box::pin(async move {
+            self.close_when_idle(run).await;
+            run.notify(Notice::Suspends(run.start.run));
+            std::future::pending::<()>().await;
+        });
+        select(arrived, stop).map(drop)
     }
 
     /// Returns in the same poll in which it closes the mailbox, so cancellation cannot leave a running child unreachable.

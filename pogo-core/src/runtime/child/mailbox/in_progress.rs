@@ -73,7 +73,7 @@ impl InProgress {
     }
 
     pub(super) fn end(&mut self, request: u64) {
-        self.position(request).and_then(|at| self.read.remove(at));
+        self.position(request).and_then(|at| short_queue::remove(&mut self.read, at));
     }
 
     pub(super) const fn begin_alarm(&mut self, until: Instant) {

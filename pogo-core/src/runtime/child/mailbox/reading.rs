@@ -1,6 +1,6 @@
 //! Passes queued requests to the child, and refuses those that it cannot answer in time (R29).
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use tokio::time::Instant;
 
@@ -8,6 +8,7 @@ use super::{Mailbox, Queue, Returned, envelope::Envelope, overload::Load, reply:
 use crate::runtime::{
     child::{definition::Callable, run::Run},
     messages::response::Unread,
+    primitives::short_queue,
 };
 
 impl Mailbox {
@@ -24,7 +25,7 @@ impl Mailbox {
                     }
                 }
                 None => match self.idle.get() {
-                    Some(idle) => idle.wait(run, self.arrived.notified()).await,
+                    Some(idle) => idle.wait(run, pin!(self.arrived.notified())).await,
                     None => self.arrived.notified().await,
                 },
             }
@@ -38,7 +39,7 @@ impl Mailbox {
     ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
         loop {
             // Created before the check, so that a concurrent stop request is not missed.
-            let arrived = self.arrived.notified();
+            let arrived = pin!(self.arrived.notified());
             let is_stopping = {
                 let queue = &mut *self.lock();
                 queue.closes_at_stop = true;
@@ -101,7 +102,7 @@ impl Queue {
     /// Removes the next request and marks it as in progress, unless a stop forbids that.
     fn pop(&mut self, now: Instant) -> Option<(u64, Envelope)> {
         let may_read = self.in_progress.allows_read(|| now);
-        let next = if may_read { self.waiting.pop_front() } else { None };
+        let next = if may_read { short_queue::remove(&mut self.waiting, 0) } else { None };
         let Some((number, envelope)) = next else {
             self.load = Load::default();
             return None;
