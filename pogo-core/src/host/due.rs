@@ -179,9 +179,9 @@ impl Host {
         }
 
         let mut queries = Vec::new();
+        let mut next_check = Timestamp::MAX;
         for (name, kind) in self.kinds.iter_mut().filter(|(_, it)| !it.serving.is_empty()) {
-            for work in Work::ALL {
-                let queue = kind.schedule.queue(work);
+            for (&work, queue) in &mut kind.schedule.queues {
                 if let Some(Pass { until, after }) = queue.next_page(name, work, self.now) {
                     self.scanning.push((name.clone(), work));
                     queries.push(DueQuery {
@@ -193,11 +193,14 @@ impl Host {
                     });
                 } else {
                     let next = Some(queue.next_pass).filter(|it| *it > self.now.mono);
-                    self.timers.arm_by(Timer::Flush, next.unwrap_or(self.now.mono + SCAN_INTERVAL));
+                    next_check = next_check.min(next.unwrap_or(self.now.mono + SCAN_INTERVAL));
                 }
             }
         }
 
+        if next_check < Timestamp::MAX {
+            self.timers.arm_by(Timer::Flush, next_check);
+        }
         if !queries.is_empty() {
             self.emit(Effect::Store(Lane::Due, RowRequest::Due(queries)));
         }
@@ -265,11 +268,11 @@ impl Host {
 
         let mut wakes = Vec::new();
         for (name, kind) in &mut self.kinds {
-            for work in Work::ALL {
-                if kind.schedule.queue(work).found.is_empty() {
-                    continue;
-                }
+            if kind.schedule.queues.values().all(|queue| queue.found.is_empty()) {
+                continue;
+            }
 
+            for work in Work::ALL {
                 let places = kind.schedule.share_of(work, per_kind);
                 let queue = kind.schedule.queue(work);
                 while let Some((id, shard)) = queue.pop(self.now.wall, places) {

@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pogo::{ChildError, Supervisor, entity::Entity};
+use pogo::{
+    ChildError, Supervisor,
+    entity::{Cause, Entity},
+};
 use tokio::{
     process::Command,
     time::{sleep, timeout},
@@ -86,7 +89,14 @@ impl Bank {
 
     async fn start_failing_effects(&self, count: u32) -> Result<(), ChildError> {
         let pay = |client: Supervisor, number: u32| async move {
-            Ok(Payer::named(&client, number)?.write(Payer::pay, ()).within(TIMEOUT).await?)
+            let payer = Payer::named(&client, number)?;
+            loop {
+                // The retries of the earlier effects can fill all places for a moment.
+                match payer.write(Payer::pay, ()).within(TIMEOUT).await {
+                    Err(error) if error.cause() == Some(Cause::Busy) => {}
+                    result => return Ok(result?),
+                }
+            }
         };
         callers::run(self.callers(), Limit::Calls(count), pay).await.map(drop)
     }
