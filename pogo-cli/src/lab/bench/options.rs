@@ -46,6 +46,7 @@ use crate::text::{backend, duration, parsed};
 ///   and wakes --children entities, writes to running ones, also with four times the agents and
 ///   callers, and adds an agent before and after a bulk load of --rows. CPU times include the client
 ///   and the server. It needs Linux, and a superuser's URL for a local PostgreSQL server without TLS.
+///   It also times a transfer across a restart beside --rows failing effects, at most 30000.
 ///
 /// With a store, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
