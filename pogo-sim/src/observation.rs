@@ -152,6 +152,8 @@ pub enum Observation {
     },
     /// This process is about to receive stored records in the response to a read, or to a write that has conflicted.
     RecordsReturning(BootId),
+    /// An operator's command, such as a restore, is about to write the state record of this child.
+    OperatorWritesState(ChildId),
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

@@ -45,6 +45,8 @@ mod pending;
 #[cfg(test)]
 mod recovery;
 #[cfg(test)]
+mod recovery_matrix;
+#[cfg(test)]
 mod refusals;
 #[cfg(test)]
 mod replacement;

@@ -324,7 +324,7 @@ impl Law for DuplicatesEnd {
             self.state_arrivals.insert((*boot, child.clone()), now);
         } else if let Observation::RecordsReturning(boot) = observation {
             self.last_response = Some((*boot, now));
-        } else if let Observation::Replacing { child, .. } = observation {
+        } else if let Observation::OperatorWritesState(child) = observation {
             self.replaced.insert(child.clone());
         }
         Ok(())

@@ -89,6 +89,12 @@ impl World {
             return;
         };
         for put in puts {
+            if let Some(child) =
+                put.key.as_str().strip_prefix("state/").and_then(|id| id.parse().ok())
+            {
+                self.observe(&Observation::OperatorWritesState(child));
+            }
+
             let Some(state) = state_json(&put.record).as_ref().map(read_state) else { continue };
             let child = put.key.as_str().rsplit('/').next().and_then(|it| ChildId::new(it).ok());
             let Some((child, handles)) = child.zip(self.handles(host)) else { continue };

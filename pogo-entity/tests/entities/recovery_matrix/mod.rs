@@ -1,0 +1,70 @@
+//! Crosses every procedure of `docs/production/recovery.md` with children, rows and both, with an interruption at any step, an
+//! early client, and an old member that returns.
+//!
+//! The verdict is always the same: the total is exact, or the status reports a problem and the last good backup still exists.
+//! `POGO_SEEDS=FROM..TO` selects the seeds.
+
+mod accounts;
+mod case;
+mod procedures;
+mod site;
+mod verdict;
+
+use std::panic::catch_unwind;
+
+use pogo_test_support::{by_tier, seeds};
+
+use self::{
+    case::{Case, Homes, Interruption, Procedure},
+    site::Site,
+};
+
+fn run(case: Case) {
+    println!("{case:?}");
+    Site::start(case).recover();
+}
+
+#[test]
+fn total_is_exact_or_a_problem_is_reported_and_the_backup_is_kept() {
+    let fails = |seed: &u64| catch_unwind(|| run(Case::of_seed(*seed))).is_err();
+    let failed: Vec<_> = seeds(by_tier(Case::CELLS, 3_000)).into_iter().filter(fails).collect();
+
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
+}
+
+#[test]
+fn early_client_finds_no_empty_account_after_a_known_loss() {
+    run(Case { has_early_client: true, ..Case::plain(Procedure::WipedStore, Homes::Rows) });
+}
+
+#[test]
+fn failover_between_rows_and_children_is_reported() {
+    run(Case::plain(Procedure::AcceptedFailover, Homes::Both));
+}
+
+#[test]
+fn restore_beside_newer_children_is_reported() {
+    run(Case::plain(Procedure::WipedStore, Homes::Both));
+    run(Case { has_old_member: true, ..Case::plain(Procedure::WipedStore, Homes::Children) });
+}
+
+#[test]
+fn interrupted_restore_is_not_continued_with_another_file() {
+    for step in (4..60).step_by(8) {
+        run(Case {
+            interruption: Some((Interruption::Cancellation, step)),
+            changes_file: true,
+            ..Case::plain(Procedure::EverythingOnAStore, Homes::Both)
+        });
+    }
+}
+
+#[test]
+fn old_member_does_not_undo_a_restore() {
+    run(Case { has_old_member: true, ..Case::plain(Procedure::EverythingOnAStore, Homes::Both) });
+}
+
+#[test]
+fn save_of_a_new_cluster_keeps_the_backup() {
+    run(Case { has_early_client: true, ..Case::plain(Procedure::EverythingOnAStore, Homes::Rows) });
+}
