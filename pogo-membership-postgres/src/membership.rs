@@ -1,12 +1,14 @@
 //! The PostgreSQL implementation of [`Membership`].
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
 use async_trait::async_trait;
 use pogo_core::{
+    id::{BootId, ClusterName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
         Session,
@@ -19,7 +21,10 @@ use pogo_core::{
 };
 use pogo_net::calls::Calls;
 
-use crate::{Epoch, LOG, NAME, config::PostgresConfig, connection::Connection, store::Store};
+use crate::{
+    Epoch, LOG, NAME, config::PostgresConfig, connection::Connection, rows::RowWitnesses,
+    store::Store,
+};
 
 /// A margin for expiring a lease on a busy machine, and for the next poll of the log.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
@@ -34,6 +39,7 @@ pub struct PostgresMembership {
     calls: Calls,
     progress: JoinProgress,
     has_attached: Arc<AtomicBool>,
+    row_witnesses: Mutex<BTreeMap<(ClusterName, Scope, BootId), Arc<RowWitnesses>>>,
 }
 
 impl PostgresMembership {
@@ -46,6 +52,7 @@ impl PostgresMembership {
             calls: Calls::new(NAME),
             progress: JoinProgress::new(),
             has_attached: Arc::default(),
+            row_witnesses: Mutex::default(),
         }
     }
 }
@@ -89,7 +96,11 @@ impl Membership for PostgresMembership {
         tracing::debug!(target: LOG, name = %join.name.wished(), ?servers, "joining");
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
+
+        let supervisor = (join.cluster.clone(), join.scope.clone(), join.boot);
+        let row_witnesses = Arc::clone(lock(&self.row_witnesses).entry(supervisor).or_default());
         let store = Store {
+            row_witnesses,
             scope: Some(join.scope.clone()),
             has_attached: Arc::clone(&self.has_attached),
             ..Store::new(Arc::clone(&self.config), join.cluster.clone())

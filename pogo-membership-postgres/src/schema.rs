@@ -47,11 +47,12 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
     },
     Migration {
         version: 3,
-        adds: "support for the URL parameter `failover`, and protection against policies that hide rows, locked rows and slow scans",
+        adds: "support for the URL parameter `failover`, the detection of lost rows, and protection against policies that hide rows, locked rows and slow scans",
         sql: concat!(
             include_str!("sql/v3/holds.sql"),
             // Every request begins with this file's checks.
             include_str!("sql/v3/requests.sql"),
+            include_str!("sql/v3/row_witness.sql"),
             include_str!("sql/v3/row_commits.sql"),
             include_str!("sql/v3/row_scans.sql"),
         ),

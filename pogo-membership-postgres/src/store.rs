@@ -33,7 +33,7 @@ use crate::{
     maintenance::maintain_once,
     pool::Pool,
     reader::{Reader, page},
-    rows::RowLimits,
+    rows::{RowLimits, RowWitnesses},
     server_clock::ServerClock,
     values::{Argument, bigint, millis},
     writes::WriteQueue,
@@ -48,6 +48,7 @@ pub(crate) struct Store {
     pub(crate) scope: Option<Scope>,
     /// Whether this backend has used the schema, in this session or another.
     pub(crate) has_attached: Arc<AtomicBool>,
+    pub(crate) row_witnesses: Arc<RowWitnesses>,
     pub(crate) clock: Mutex<ServerClock>,
     /// The last server on which this member has found its writes intact.
     pub(crate) checked_server: Mutex<String>,
@@ -67,6 +68,7 @@ impl Store {
             cluster,
             scope: None,
             has_attached: Arc::default(),
+            row_witnesses: Arc::default(),
             checked_server: Mutex::default(),
             changed: Notify::new(),
             writes: WriteQueue::default(),
@@ -149,11 +151,14 @@ impl LogStore for Store {
         let arguments: &[&dyn Argument] =
             &[&cluster, &known.revision, &author.as_deref(), &written, &key.as_deref(), &revision];
         let reply = connection.call(&connection.control, "generation_v1", arguments).await?;
+
+        let lacks_entry: bool = reply.get("lacks_witness")?;
+        let lacks_rows = known.life.is_some() && self.row_witnesses.are_lost(connection).await?;
         Ok(Evidence {
             generation: reply.get("out_generation")?,
             newest: reply.get("newest")?,
             label: reply.get("label")?,
-            lacks_witness: reply.get("lacks_witness")?,
+            lacks_witness: lacks_entry || lacks_rows,
         })
     }
 
@@ -227,6 +232,7 @@ impl LogStore for Store {
             &[&caller.member.name.as_str(), &millis(self.config.ttl), &registration];
         let reply =
             connection.call_as(&connection.control, caller, "register_v1", arguments).await?;
+        self.row_witnesses.clear();
         lock(&self.checked_server).clone_from(&connection.server);
         self.changed.notify_one();
         reply.get("written")

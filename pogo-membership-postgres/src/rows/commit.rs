@@ -133,7 +133,9 @@ impl Session<'_> {
         ];
         let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
             let waits = mode != Mode::TryCommit;
-            self.call(lane, "commit_rows_v3", &[arguments, &[&waits]].concat()).await?
+            let reply = self.call(lane, "commit_rows_v3", &[arguments, &[&waits]].concat()).await?;
+            self.witnesses.note(&reply)?;
+            reply
         } else {
             self.call(lane, "commit_rows_v2", arguments).await?
         };

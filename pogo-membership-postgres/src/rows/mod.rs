@@ -9,6 +9,7 @@ mod homes;
 mod kinds;
 mod purge;
 mod reads;
+mod witness;
 
 use pogo_core::{
     membership::{
@@ -22,7 +23,7 @@ use pogo_core::{
 };
 use tokio::sync::{Mutex, MutexGuard};
 
-pub(crate) use self::{dump::dump_page, purge::purge_periodically};
+pub(crate) use self::{dump::dump_page, purge::purge_periodically, witness::RowWitnesses};
 use crate::{
     connection::Connection,
     lane::Lane,
@@ -32,7 +33,7 @@ use crate::{
 
 /// The first version of the schema with rows.
 const SCHEMA_VERSION: u32 = 2;
-/// The first version that skips locked rows, and bounds an erasure in bytes.
+/// The first version that skips locked rows, counts commits, and bounds an erasure in bytes.
 const BOUNDED_VERSION: u32 = 3;
 
 /// The sizes of the batches that this backend forms. The host forms those of its commits.
@@ -88,11 +89,17 @@ struct Session<'a> {
     connection: &'a Connection,
     caller: Caller<'a>,
     limits: &'a RowLimits,
+    witnesses: &'a RowWitnesses,
 }
 
 impl<'a> Session<'a> {
     fn new(shared: &'a Shared, connection: &'a Connection, link: ConnectionId) -> Self {
-        Self { connection, caller: shared.caller(link), limits: &shared.store.row_limits }
+        Self {
+            connection,
+            caller: shared.caller(link),
+            limits: &shared.store.row_limits,
+            witnesses: &shared.store.row_witnesses,
+        }
     }
 
     async fn call(

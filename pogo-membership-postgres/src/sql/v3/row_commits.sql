@@ -8,7 +8,8 @@ CREATE PROCEDURE pogo.commit_rows_v3(
     in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
     in_ids text[], in_kinds text[], in_shards bigint[], in_expected bigint[], in_epochs bigint[], in_tags bigint[],
     in_dues bigint[], in_flags bigint[], in_strikes bigint[], in_values bytea[], in_notes bytea[], in_holds_ms bigint[],
-    in_is_import boolean, in_waits boolean, INOUT applied boolean[] DEFAULT '{}'
+    in_is_import boolean, in_waits boolean, INOUT applied boolean[] DEFAULT '{}',
+    INOUT out_counter text DEFAULT NULL, INOUT out_commits bigint DEFAULT NULL
 ) LANGUAGE plpgsql AS $$
 DECLARE
     tombstone_epoch bigint;
@@ -17,6 +18,7 @@ DECLARE
     is_applied boolean;
     has_written boolean := false;
     closed_kinds text[];
+    witness record;
 BEGIN
     CALL pogo.begin_v1(in_server);
     PERFORM pogo.check_session_v1(in_scope, in_generation, in_session, NULL);
@@ -94,6 +96,10 @@ BEGIN
 
     -- Other entities wait for none of these locks, so a write needs no second commit to confirm it.
     IF has_written THEN
+        witness := pogo.count_commit_v3(in_scope, in_session);
+        out_counter := witness.out_counter;
+        out_commits := witness.out_commits;
+
         SET LOCAL synchronous_commit = on;
         SET LOCAL client_min_messages = warning;
         COMMIT;

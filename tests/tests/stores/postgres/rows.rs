@@ -285,3 +285,26 @@ async fn truncated_epochs_admit_only_later_loads() {
     assert!(!is_applied(&member, slow).await);
     change(&member, ADA, write(STATE)).await;
 }
+
+#[tokio::test]
+async fn loss_of_rows_alone_is_detected_and_blocks_rows_until_it_is_recorded() {
+    let (server, member) = start().await;
+    change(&member, ADA, write("1")).await;
+    server.back_up().await;
+    change(&member, ADA, write("2")).await;
+
+    server.restore().await;
+    member.sees("the end of its session", |observed| observed.evicted).await;
+    let member = member.back().await;
+    let error = execute(&member, load(ADA, false)).await.unwrap_err();
+    assert!(error.to_string().contains("has lost data"), "{error}");
+
+    let response = execute(&member, RowRequest::Loss { recorded: None }).await;
+    let Ok(RowResponse::Loss(recorded @ Some(_))) = response else { panic!("{response:?}") };
+    let remaining = execute(&member, RowRequest::Loss { recorded }).await.unwrap();
+    assert_eq!(remaining, RowResponse::Loss(None));
+
+    // The first commit of the new session deletes the counter of the old one.
+    change(&member, ADA, write("3")).await;
+    assert_eq!(server.sql("SELECT count(*) FROM pogo.counters WHERE name ~ '/'").await, "1");
+}
