@@ -39,6 +39,8 @@ pub(super) struct NoHarm {
     /// The spec records from which a run went idle. The idle mark also stops a successor that has overtaken it (R32).
     suspended: BTreeSet<(ChildId, Option<Stamp>)>,
     asked: BTreeMap<ChildId, Asked>,
+    /// When an operator last wrote each child's state. Like a client's request, a restore may restart the child.
+    restored: BTreeMap<ChildId, Timestamp>,
     /// When any member's view or session last changed.
     shifted: Timestamp,
     /// When each child last had two instances.
@@ -56,6 +58,7 @@ impl NoHarm {
             offers: Offers::default(),
             suspended: BTreeSet::new(),
             asked: BTreeMap::new(),
+            restored: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
         }
@@ -95,8 +98,11 @@ impl NoHarm {
                 // Allow for clock drift.
                 let timeout = self.start_timeout.mul_f64(0.99);
                 let hangs = one.ready.is_none() && one.since + timeout <= now;
+                let is_restored = self.restored.get(child).is_some_and(|written| {
+                    one.since <= *written + self.knowledge.round_trips(2, picture)
+                });
                 // A start that precedes the idle mark gets a new version from that mark and the wake (R32).
-                hangs || asked_since || has_fault || has_gone_idle
+                hangs || asked_since || is_restored || has_fault || has_gone_idle
             }
             "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
@@ -129,6 +135,9 @@ impl Law for NoHarm {
             Observation::Suspends(boot, child) => {
                 let instances = picture.of(child).iter().filter(|it| it.boot == *boot);
                 self.suspended.extend(instances.map(|it| (child.clone(), it.stamp)));
+            }
+            Observation::OperatorWritesState(child) => {
+                self.restored.insert(child.clone(), now);
             }
             Observation::PauseRequested(child) => {
                 self.asked.entry(child.clone()).or_default().may_pause = true;

@@ -89,9 +89,8 @@ impl World {
             return;
         };
         for put in puts {
-            if let Some(child) =
-                put.key.as_str().strip_prefix("state/").and_then(|id| id.parse().ok())
-            {
+            let id = put.key.as_str().strip_prefix("state/");
+            if let Some(child) = id.and_then(|id| id.parse().ok()) {
                 self.observe(&Observation::OperatorWritesState(child));
             }
 

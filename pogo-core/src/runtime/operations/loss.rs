@@ -9,10 +9,7 @@ use super::{rows::mismatch, shards::own_homes, snapshot::SnapshotError};
 use crate::{
     LOG,
     id::Kind,
-    membership::{
-        Guarantee,
-        rows::{Loss, RowRequest, RowResponse},
-    },
+    membership::rows::{Loss, RowRequest, RowResponse},
     mutant::is_mutated,
     record::{Key, Record, Stamp},
     runtime::{handle::supervisor::Supervisor, messages::command::Command},
@@ -32,6 +29,8 @@ pub(super) enum Consequence {
     Closed,
     /// They run, but a restore has combined two instants.
     Mixed,
+    /// They run, but a restore has left out saved entities.
+    Incomplete,
     /// They run with what the store has kept.
     #[serde(other)]
     RolledBack,
@@ -80,7 +79,7 @@ impl LossRecord {
     }
 }
 
-/// A kind whose entities are affected by a loss of data in the store. Its `Display` has the consequence and the remedy.
+/// A kind whose entities are affected by a loss of data in the store, or by its restore. Its `Display` has the consequence and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataLoss {
     kind: Kind,
@@ -110,6 +109,10 @@ impl fmt::Display for DataLoss {
                 "the store has lost recent writes, so a message can be lost or applied twice; check rules such as totals, \
                  and then acknowledge the loss"
             }
+            Consequence::Incomplete => {
+                "a restore has skipped saved entities, which were created or deleted in the meantime; restore them with \
+                 `--id ID --overwrite` if necessary, and then acknowledge the loss"
+            }
             Consequence::Mixed => {
                 "a restore has combined lost entities with others from another time, so a message can be lost or applied \
                  twice; check rules such as totals, and then acknowledge the loss"
@@ -131,9 +134,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn data_losses(&self) -> Result<Vec<DataLoss>, SnapshotError> {
-        if self.check_synced().await?.claims == Guarantee::None {
-            return Ok(Vec::new());
-        }
+        self.check_synced().await?;
         self.record_loss().await?;
 
         let stored = self.get_records(vec![Key::new(KEY)]).await?.pop().flatten();

@@ -22,9 +22,12 @@ struct Account<const IS_SHARDED: bool>(i64);
 
 #[expect(clippy::unused_async, reason = "every handler is async")]
 impl<const IS_SHARDED: bool> Account<IS_SHARDED> {
-    /// Adds `cents`, and subtracts them from the other account if there is one. Replies with the balance.
-    async fn book(&mut self, (cents, other): Booking, cx: &mut Context<Self>) -> Reply<i64> {
+    /// Adds `cents`, and subtracts them from the other account if there is one. Replies with the balance, or rejects an overdraft.
+    async fn book(&mut self, (cents, other): Booking, cx: &mut Context<Self>) -> Reply<i64, ()> {
         self.0 += cents;
+        if self.0 < 0 {
+            return Err(());
+        }
 
         let member = cx.supervisor().clone();
         match other {
@@ -89,7 +92,7 @@ impl Name {
         member: Supervisor<()>,
         cents: i64,
         other: Option<Self>,
-    ) -> Result<i64, EntityError> {
+    ) -> Result<i64, EntityError<()>> {
         if self.is_sharded {
             let card = Card::named(&member, self.number).unwrap();
             card.write(Card::book, (cents, other)).within(SECOND * 5).await

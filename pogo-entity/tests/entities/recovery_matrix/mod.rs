@@ -15,8 +15,9 @@ use std::panic::catch_unwind;
 use pogo_test_support::{by_tier, seeds};
 
 use self::{
+    accounts::UNIT,
     case::{Case, Homes, Interruption, Procedure},
-    site::Site,
+    site::{DETECTION, MEMBERS, Site},
 };
 
 fn run(case: Case) {
@@ -57,6 +58,20 @@ fn interrupted_restore_is_not_continued_with_another_file() {
             ..Case::plain(Procedure::EverythingOnAStore, Homes::Both)
         });
     }
+}
+
+#[test]
+fn saved_entity_that_a_vacant_one_has_displaced_is_reported() {
+    let mut site = Site::start(Case::plain(Procedure::EverythingOnGossip, Homes::Children));
+    site.replace_cluster(&MEMBERS);
+
+    // The entity rejects this request, stores nothing, and deletes itself.
+    let overdraft = site.account(0).book(site.member(), -UNIT, None);
+    site.finish(overdraft).unwrap_err();
+    site.run_for(DETECTION);
+
+    assert!(site.restore_backup());
+    assert!(!site.judge().is_exact());
 }
 
 #[test]

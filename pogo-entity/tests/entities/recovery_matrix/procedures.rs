@@ -63,6 +63,8 @@ impl Site {
         self.deposit();
         let first = self.restore(selection.clone(), options, self.case.interruption);
         if first.is_none_or(|result| result.is_err()) {
+            // An interrupted replacement pauses the entity for up to 45 s, and a command waits for only 30 s.
+            self.run_for(SECOND * 20);
             self.restore(selection, options, None).unwrap().unwrap();
         }
         self.reconnect_old_member();
@@ -158,7 +160,7 @@ impl Site {
         }
     }
 
-    fn replace_cluster(&mut self, members: &[&str]) {
+    pub(super) fn replace_cluster(&mut self, members: &[&str]) {
         for member in members {
             if self.case.procedure.has_voters() {
                 self.lose_disk(member);
@@ -172,7 +174,7 @@ impl Site {
     }
 
     /// Restores a whole file, and repeats that after an interruption. Returns `false` if the cluster refuses the file.
-    fn restore_backup(&mut self) -> bool {
+    pub(super) fn restore_backup(&mut self) -> bool {
         // On gossip, the new cluster has another name.
         if self.case.returns_early && !self.case.procedure.has_voters() {
             self.reconnect_old_member();

@@ -187,7 +187,11 @@ impl Site {
         interruption: Option<(Interruption, usize)>,
     ) -> Option<Result<RestoreReport, SnapshotError>> {
         let member = self.sim.supervisor("m1").unwrap();
-        let restore = async move { member.restore_snapshot(&snapshot, options, |_| ()).await };
+        let restore = async move {
+            let result = member.restore_snapshot(&snapshot, options, |_| ()).await;
+            println!("{result:?}");
+            result
+        };
         let Some((fault, steps)) = interruption else { return Some(self.finish(restore)) };
 
         let (reached, mut has_reached) = oneshot::channel();

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    SnapshotError, batches,
+    BATCH, SnapshotError, batches,
     file::IndexedChild,
+    restore::RestoreReport,
     row_targets::{RowTargets, kind_of},
     source::Source,
     target::Target,
 };
 use crate::{
-    id::{ChildId, Kind},
+    id::Kind,
     membership::Guarantee,
-    node::features::snapshot::{is_runnable, state_json},
+    node::features::{
+        sets::plan::spec_key,
+        snapshot::{is_runnable, state_json},
+    },
     runtime::{
         handle::supervisor::Supervisor,
         operations::loss::{Consequence, LossRecord},
@@ -35,14 +39,15 @@ impl Target {
         rows: &RowTargets,
         children: &[IndexedChild],
         source: &Source,
+        is_continued: bool,
     ) -> Result<(), SnapshotError> {
         let member = &self.member;
+        // Without a store, members cannot tell a lost checkpoint from one that a partition delays.
         if self.capabilities.claims == Guarantee::None {
             return Ok(());
         }
 
         let record = member.loss_record().await?;
-        let is_continued = member.unfinished_restore().await?.is_some();
         if is_continued && (record.kinds.is_empty() || record.is_restore_exact.is_some()) {
             return Ok(());
         }
@@ -114,33 +119,59 @@ impl<B> Supervisor<B> {
         Ok(self.retrying(|| self.census()).await?.iter().any(|census| census.rows > 0))
     }
 
-    /// Lets the kinds open, unless data was lost again during the restore. Only an exact restore also ends the report.
+    /// Returns the kinds of the saved entities that a restore has left out, and of which the status shows no fork.
     ///
-    /// A row in `recreated` was written just before its kind was closed. Unlike a child, it has no fork that the status shows.
-    pub(super) async fn finish_repair(
+    /// A client can create a row just before its kind is closed. It can also create a child that stores nothing and deletes
+    /// itself, which looks like a deletion after the save. A cluster that has not lost its data has many real deletions.
+    pub(super) async fn incomplete_kinds(
         &self,
         rows: &RowTargets,
-        recreated: &[ChildId],
-    ) -> Result<(), SnapshotError> {
-        let is_incomplete = |kind: &&Kind| recreated.iter().any(|id| kind_of(id) == kind.as_str());
-        let incomplete: Vec<_> = rows.homes.keys().filter(is_incomplete).collect();
+        children: &[IndexedChild],
+        report: &RestoreReport,
+        is_continued: bool,
+    ) -> Result<BTreeSet<Kind>, SnapshotError> {
+        let homes = report.recreated.iter().filter_map(|id| rows.homes.get(kind_of(id)));
+        let mut kinds: BTreeSet<_> = homes.map(|home| home.kind.clone()).collect();
 
+        let has_lost_data = is_continued || report.restored > report.unchanged;
+        if !has_lost_data {
+            return Ok(kinds);
+        }
+
+        let is_skipped = |child: &&IndexedChild| {
+            child.has_state && report.skipped.binary_search(&child.stateless.id).is_ok()
+        };
+        let skipped: Vec<_> = children.iter().filter(is_skipped).collect();
+
+        for batch in skipped.chunks(BATCH) {
+            let keys: Vec<_> = batch.iter().map(|child| spec_key(&child.stateless.id)).collect();
+            let specs = self.retrying(|| self.get_records(keys.clone())).await?;
+
+            let ended =
+                batch.iter().zip(specs).filter(|(_, spec)| !spec.as_ref().is_some_and(is_runnable));
+            kinds.extend(ended.filter_map(|(child, _)| Some(child.entity.as_ref()?.kind.clone())));
+        }
+        Ok(kinds)
+    }
+
+    /// Lets the kinds open, unless data was lost again during the restore. Only an exact restore also ends the report.
+    pub(super) async fn finish_repair(
+        &self,
+        incomplete: &BTreeSet<Kind>,
+    ) -> Result<(), SnapshotError> {
         let finish = |record: &mut LossRecord| {
             match record.is_restore_exact.take() {
                 Some(true) => record.clear(),
                 Some(false) => {
-                    record.kinds.values_mut().for_each(|kind| *kind = Consequence::Mixed)
+                    record.kinds.values_mut().for_each(|kind| *kind = Consequence::Mixed);
                 }
                 None => {}
             }
-            for &kind in &incomplete {
-                record.kinds.entry(kind.clone()).or_insert(Consequence::Mixed);
+
+            for kind in incomplete {
+                record.kinds.entry(kind.clone()).or_insert(Consequence::Incomplete);
             }
         };
-
-        if self.retrying(|| self.check_synced()).await?.claims != Guarantee::None {
-            self.change_loss_record(finish).await?;
-        }
-        Ok(())
+        self.change_loss_record(finish).await.map(drop)
     }
 }

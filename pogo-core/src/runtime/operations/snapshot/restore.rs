@@ -245,6 +245,7 @@ impl<B> Supervisor<B> {
         } else {
             None
         };
+        let is_continued = earlier.is_some();
         let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);
 
         let plan = RowTargets::plan(&member, outline, content, &source, options, has_all_rows);
@@ -264,7 +265,7 @@ impl<B> Supervisor<B> {
 
         let may_repair = !options.dry_run && outline.coverage == Coverage::Whole;
         if may_repair {
-            Box::pin(target.begin_repair(rows, children, &source)).await?;
+            Box::pin(target.begin_repair(rows, children, &source, is_continued)).await?;
         }
         if !options.dry_run {
             rows.prepare(&target.member).await?;
@@ -297,7 +298,8 @@ impl<B> Supervisor<B> {
         let report = merge.run(progress).await?;
 
         if may_repair {
-            self.finish_repair(rows, &report.recreated).await?;
+            let incomplete = self.incomplete_kinds(rows, children, &report, is_continued).await?;
+            self.finish_repair(&incomplete).await?;
         }
         if let Some(version) = marker {
             unfinished.has_all_rows = rows.is_bulk && !rows.homes.is_empty();
