@@ -252,14 +252,9 @@ impl<B> Supervisor<B> {
         let (rows, children) = &Box::pin(plan).await?;
 
         let mut target = Target::read(member, children).await?;
-        let from_scope = target.other_scope(outline);
-        if let Some(saved) = from_scope.filter(|_| !options.other_scope) {
-            target.check_scope(saved, children, rows).await?;
-        }
-        let has_quorum_children = target.check_runnable(children, options).await?;
-        target.require_quorum(has_quorum_children, is_whole).await?;
+        target.check(outline, children, rows, options).await?;
 
-        let from_scope = from_scope.map(str::to_owned);
+        let from_scope = target.other_scope(outline).map(str::to_owned);
         let mut report = RestoreReport { total, from_scope, ..Default::default() };
         progress(&report);
 
@@ -272,8 +267,7 @@ impl<B> Supervisor<B> {
         }
         unfinished.has_all_rows = rows.are_restored;
         let marker = if is_whole && !options.dry_run && !is_mutated("restore is not recorded") {
-            self.seal_voter_list().await?;
-            self.seal_store().await?;
+            self.seal().await?;
             Some(target.mark(&unfinished, outline.coverage).await?)
         } else {
             None

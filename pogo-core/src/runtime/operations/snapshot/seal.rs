@@ -12,8 +12,14 @@ use crate::{
 };
 
 impl<B> Supervisor<B> {
+    /// Keeps the members of a lost cluster out, on any backend.
+    pub(super) async fn seal(&self) -> Result<(), SnapshotError> {
+        self.seal_voter_list().await?;
+        self.retrying(|| self.seal_store()).await
+    }
+
     /// Writes the seal of the current list to a quorum. Does nothing if the cluster has no list. The write is idempotent.
-    pub(super) async fn seal_voter_list(&self) -> Result<(), SnapshotError> {
+    async fn seal_voter_list(&self) -> Result<(), SnapshotError> {
         let health = self.read(|node| node.quorum_health().cloned()).await?;
         let Some(QuorumHealth { seal_key: Some(key), needed, .. }) = health else { return Ok(()) };
 
@@ -27,12 +33,8 @@ impl<B> Supervisor<B> {
         Ok(())
     }
 
-    /// Writes the seal of the store. Does nothing if the backend has no store.
-    pub(super) async fn seal_store(&self) -> Result<(), SnapshotError> {
-        self.retrying(|| self.try_seal_store()).await
-    }
-
-    async fn try_seal_store(&self) -> Result<(), SnapshotError> {
+    /// Makes one attempt to write the seal of the store. Does nothing if the backend has no store.
+    async fn seal_store(&self) -> Result<(), SnapshotError> {
         let generations = self.store_generations().await?;
         if generations.is_empty() {
             return Ok(());

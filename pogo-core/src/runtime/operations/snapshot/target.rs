@@ -14,7 +14,9 @@ use crate::{
     membership::{Capabilities, MembershipError},
     node::{
         Inspect,
-        features::snapshot::{ClusterSnapshot, Stored, adapted_spec, live_spec, on_demand_spec},
+        features::snapshot::{
+            ClusterSnapshot, Coverage, Stored, adapted_spec, live_spec, on_demand_spec,
+        },
     },
     record::Record,
     runtime::handle::supervisor::Supervisor,
@@ -55,6 +57,22 @@ impl Target {
         Ok(Self { member, capabilities, quorum: None, modes, singleton_mode })
     }
 
+    /// Checks that the snapshot can be restored here, without changing anything. It also decides whether that needs a quorum.
+    pub(super) async fn check(
+        &mut self,
+        outline: &ClusterSnapshot,
+        children: &[IndexedChild],
+        rows: &RowTargets,
+        options: RestoreOptions,
+    ) -> Result<(), SnapshotError> {
+        if let Some(saved) = self.other_scope(outline).filter(|_| !options.other_scope) {
+            self.check_scope(saved, children, rows).await?;
+        }
+
+        let has_quorum_children = self.check_runnable(children, options).await?;
+        self.require_quorum(has_quorum_children, outline.coverage != Coverage::Selection).await
+    }
+
     /// Returns the scope of `snapshot` if it is known to differ from this one.
     pub(super) fn other_scope<'a>(&self, snapshot: &'a ClusterSnapshot) -> Option<&'a str> {
         let own = self.member.inner.scope.as_ref()?;
@@ -62,7 +80,7 @@ impl Target {
     }
 
     /// Refuses entities from the scope `saved` if no member runs any of their kinds. Their service would not find them.
-    pub(super) async fn check_scope(
+    async fn check_scope(
         &self,
         saved: &str,
         children: &[IndexedChild],
@@ -89,7 +107,7 @@ impl Target {
     }
 
     /// Refuses children that the cluster cannot run. Returns whether any child stores its state on a quorum.
-    pub(super) async fn check_runnable(
+    async fn check_runnable(
         &self,
         children: &[IndexedChild],
         options: RestoreOptions,
