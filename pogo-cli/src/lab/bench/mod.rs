@@ -147,6 +147,9 @@ pub enum BenchError {
     /// The `sharded` scenario has no rows or no entities to measure.
     #[error("--scenario sharded needs a postgres:// backend, and --children 1 or more")]
     Sharded,
+    /// The scenario has no parts.
+    #[error("--only needs --scenario sharded")]
+    Only,
 }
 
 impl BenchError {
@@ -163,6 +166,7 @@ impl BenchError {
                 | Self::Callers
                 | Self::Rows
                 | Self::Sharded
+                | Self::Only
                 | Self::Looks
                 | Self::NoMeter { .. }
         )
@@ -240,6 +244,9 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
     }
     if state.rows.is_some() && !command.is_sharded {
         return Err(BenchError::Rows);
+    }
+    if state.only.is_some() && !command.is_sharded {
+        return Err(BenchError::Only);
     }
     if args.children == 0 && scenario != Scenario::Idle && !is_entities {
         return Err(BenchError::Children { scenario });

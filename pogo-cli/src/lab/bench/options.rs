@@ -45,8 +45,9 @@ use crate::text::{backend, duration, parsed};
 /// - sharded: prints the costs of sharded entities beside those of children and plain SQL. It creates
 ///   and wakes --children entities, writes to running ones, also with four times the agents and
 ///   callers, and adds an agent before and after a bulk load of --rows. CPU times include the client
-///   and the server. It needs Linux, and a superuser's URL for a local PostgreSQL server without TLS.
-///   It also times a transfer across a restart beside --rows failing effects, at most 30000.
+///   and the server. It also times small writes beside twenty writes of 1 MB a second, and beside a
+///   locked row, and a transfer across a restart beside --rows failing effects, at most 30000.
+///   It needs Linux, and a superuser's URL for a local PostgreSQL server without TLS.
 ///
 /// With a store, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
@@ -101,6 +102,19 @@ pub(crate) struct StateOptions {
     /// Number of rows that the `sharded` scenario loads in bulk [default: 100000]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000_000))]
     pub(super) rows: Option<u32>,
+    /// Run only this part of the `sharded` scenario
+    #[arg(long, value_enum, value_name = "PART")]
+    pub(super) only: Option<Part>,
+}
+
+/// A part of the `sharded` scenario.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Part {
+    Idle,
+    Calls,
+    Neighbours,
+    Outage,
+    Joins,
 }
 
 // The names of the scenarios that `Scenario` cannot gain without breaking its users.

@@ -20,7 +20,7 @@ mod soak {
         let trial: Value = serde_json::from_str(&output(script).await.unwrap()).unwrap();
 
         let results = trial["results"].as_array().unwrap();
-        assert_eq!(results.len(), 12, "{trial}");
+        assert_eq!(results.len(), 21, "{trial}");
         assert!(
             results.iter().all(|it| it["sharded"].is_f64() && it["baseline"].is_f64()),
             "{trial}"

@@ -33,6 +33,8 @@ const JOINER: &str = "joiner";
 pub(super) struct Cost {
     /// The CPU time of the caller, the agents and the server.
     pub(super) cpu_us: f64,
+    /// The server's share of it.
+    pub(super) server_us: f64,
     pub(super) per_second: f64,
 }
 
@@ -148,10 +150,22 @@ impl Cluster {
     ) -> Result<Cost, ChildError> {
         let parents = [std::process::id(), self.server_pid];
         let before = cpu::of_families(&parents)?;
+        let server_before = cpu::of_families(&[self.server_pid])?;
         let Phase { calls, per_second } = phase.await?;
 
         let used = cpu::of_families(&parents)?.saturating_sub(before);
-        Ok(Cost { cpu_us: used.as_secs_f64() * 1e6 / f64::from(calls), per_second })
+        let server = cpu::of_families(&[self.server_pid])?.saturating_sub(server_before);
+        let per_call = |cpu: Duration| cpu.as_secs_f64() * 1e6 / f64::from(calls);
+        Ok(Cost { cpu_us: per_call(used), server_us: per_call(server), per_second })
+    }
+
+    /// Returns a future that increments a tally, and does not borrow the cluster.
+    pub(super) fn add(
+        &self,
+        name: String,
+    ) -> impl Future<Output = Result<u64, ChildError>> + use<> {
+        let caller = Caller { client: self.client.clone(), tallies: self.tallies, number: 0 };
+        async move { caller.add(&name).await }
     }
 
     /// Writes to `count` tallies that do not run, and waits until they have stopped. Round 1 creates them.

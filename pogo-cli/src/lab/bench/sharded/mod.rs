@@ -5,6 +5,7 @@
 mod callers;
 mod cluster;
 mod cpu;
+mod neighbours;
 mod outage;
 mod server;
 mod table;
@@ -18,7 +19,7 @@ use self::{
     server::Server,
     table::Table,
 };
-use super::{BenchCommand, BenchError, trial::Plan};
+use super::{BenchCommand, BenchError, options::Part, trial::Plan};
 use crate::{
     kinds::{entity_load::CALLERS, tally::Tallies},
     run_tracker::Ledger,
@@ -43,6 +44,8 @@ struct Costs {
     creation: Cost,
     wake: Cost,
     write: Cost,
+    /// A write without concurrent calls.
+    lone_write: Cost,
 }
 
 /// Runs all trials, and prints a table for each.
@@ -55,7 +58,7 @@ pub(super) async fn run(plan: &Plan, command: &BenchCommand) -> Result<(), Bench
     for number in 1..=command.args.trials {
         let mut trial =
             Trial { plan, server: &server, number, callers, time, table: Table::new(number) };
-        let outcome = Box::pin(trial.compare_all(rows)).await;
+        let outcome = Box::pin(trial.compare_all(rows, command.state.only)).await;
         trial.table.print(command.args.json)?;
         outcome?;
     }
@@ -63,17 +66,36 @@ pub(super) async fn run(plan: &Plan, command: &BenchCommand) -> Result<(), Bench
 }
 
 impl Trial<'_> {
-    async fn compare_all(&mut self, rows: u32) -> Result<(), BenchError> {
+    async fn compare_all(&mut self, rows: u32, only: Option<Part>) -> Result<(), BenchError> {
+        let includes = |part| only.is_none_or(|only| only == part);
+
         // The idle phase is first, so that it includes no vacuum after the others.
-        self.compare_idle().await.map_err(failed("idle"))?;
-        self.compare_calls().await.map_err(failed("calls"))?;
-        self.compare_outage(rows).await.map_err(failed("outage"))?;
-        self.compare_joins(rows).await.map_err(failed("joins"))
+        if includes(Part::Idle) {
+            self.compare_idle().await.map_err(failed("idle"))?;
+        }
+        if includes(Part::Calls) {
+            self.compare_calls().await.map_err(failed("calls"))?;
+        }
+        if includes(Part::Neighbours) {
+            self.compare_neighbours().await.map_err(failed("neighbours"))?;
+        }
+        if includes(Part::Outage) {
+            self.compare_outage(rows).await.map_err(failed("outage"))?;
+        }
+        if includes(Part::Joins) {
+            self.compare_joins(rows).await.map_err(failed("joins"))?;
+        }
+        Ok(())
     }
 
     async fn start(&self, name: &str, tallies: Tallies, nodes: u16) -> Result<Cluster, ChildError> {
         let fleet = self.plan.fleet(&format!("{}-{name}", self.number), Ledger::default())?;
         Box::pin(Cluster::start(fleet, tallies, nodes, self.server.pid)).await
+    }
+
+    /// Returns the end of the name of the cluster that [`start`](Self::start) has started with `name`.
+    fn cluster_suffix(&self, name: &str) -> String {
+        format!("{}-{}-{name}", self.plan.run_id, self.number)
     }
 
     async fn compare_idle(&mut self) -> Result<(), ChildError> {
@@ -95,6 +117,7 @@ impl Trial<'_> {
     async fn costs(&self, name: &str, tallies: Tallies) -> Result<Costs, ChildError> {
         let cluster = self.start(name, tallies, self.plan.nodes).await?;
         let costs = Costs {
+            lone_write: cluster.writes(1, self.time).await?,
             write: cluster.writes(self.callers, self.time).await?,
             creation: cluster.wakes(self.callers, self.plan.children, 1).await?,
             wake: cluster.wakes(self.callers, self.plan.children, 2).await?,
@@ -123,6 +146,17 @@ impl Trial<'_> {
             "a quarter of the agents and callers",
         );
         table.add("wakes_per_s", [rows.wake.per_second, plain], "SELECT and conditional UPDATE");
+
+        table.add("creations_per_s", both.map(|it| it.creation.per_second), "children");
+        table.add("writes_per_s", both.map(|it| it.write.per_second), "children");
+        table.add("us_per_lone_write", both.map(|it| 1e6 / it.lone_write.per_second), "children");
+        table.add("server_cpu_us_per_creation", both.map(|it| it.creation.server_us), "children");
+        table.add("server_cpu_us_per_wake", both.map(|it| it.wake.server_us), "children");
+        table.add(
+            "server_cpu_us_per_lone_write",
+            both.map(|it| it.lone_write.server_us),
+            "children",
+        );
         Ok(())
     }
 
@@ -130,7 +164,7 @@ impl Trial<'_> {
         let mut cluster = self.start("loaded", Tallies::Rows, self.plan.nodes).await?;
         let empty = cluster.joins(self.time).await?;
 
-        self.server.load(&format!("{}-{}-loaded", self.plan.run_id, self.number), rows).await?;
+        self.server.load(&self.cluster_suffix("loaded"), rows).await?;
         let both = [cluster.joins(self.time).await?, empty];
         cluster.check_loaded(rows).await?;
 

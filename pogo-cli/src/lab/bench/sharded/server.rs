@@ -1,4 +1,4 @@
-//! Uses the PostgreSQL server directly: for the plain baseline and the bulk load.
+//! Uses the PostgreSQL server directly: for the plain baseline, the bulk load, and large and locked rows.
 
 use std::{num::NonZeroU16, pin::pin, sync::Arc};
 
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::kinds::tally::Tally;
 
+const KIND: &str = <Tally<true> as Entity>::KIND;
 /// The count of each tally that is loaded in bulk.
 pub(super) const LOADED_COUNT: u64 = 7;
 
@@ -78,17 +79,51 @@ impl Server {
         Ok(rate)
     }
 
-    /// Adds `count` tallies to the cluster whose name ends with `suffix`.
-    pub(super) async fn load(&self, suffix: &str, count: u32) -> Result<(), ChildError> {
-        const KIND: &str = <Tally<true> as Entity>::KIND;
+    /// Returns the scope and the number of shards of the cluster whose name ends with `suffix`.
+    async fn home(&self, suffix: &str) -> Result<(i32, NonZeroU16), ChildError> {
         let schema = &self.schema;
-
         let query = format!(
             "SELECT scope, shards FROM \"{schema}\".homes JOIN \"{schema}\".scopes ON id = scope WHERE cluster LIKE '%' || $1"
         );
         let home = self.client.query_one(&query, &[&suffix]).await?;
-        let scope: i32 = home.try_get(0)?;
         let shards = NonZeroU16::try_from(u16::try_from(home.try_get::<_, i32>(1)?)?)?;
+        Ok((home.try_get(0)?, shards))
+    }
+
+    /// Adds a tally whose state is 1 MB of hex digits.
+    pub(super) async fn insert_large(&self, suffix: &str, name: &str) -> Result<(), ChildError> {
+        let (scope, shards) = self.home(suffix).await?;
+        let insert = format!(
+            r#"INSERT INTO "{}".entity_rows (tag, scope, shard, kind, id, value)
+            SELECT 1, $1, $2, '{KIND}', '{KIND}/' || $3, convert_to(
+                format('{{"entity_format":1,"state":{{"count":0,"padding":"%s"}}}}', string_agg(md5(n::text), '')), 'UTF8')
+            FROM generate_series(1, 31250) n"#,
+            self.schema
+        );
+
+        let shard = i32::from(index_of(name, shards));
+        self.client.execute(&insert, &[&scope, &shard, &name]).await?;
+        Ok(())
+    }
+
+    /// Locks a tally's row until the returned connection is dropped.
+    pub(super) async fn lock(&self, suffix: &str, name: &str) -> Result<Client, ChildError> {
+        let (scope, _) = self.home(suffix).await?;
+        let lock = format!(
+            "SELECT FROM \"{}\".entity_rows WHERE scope = $1 AND id = $2 FOR UPDATE",
+            self.schema
+        );
+
+        let client = connect(&self.url).await?;
+        client.batch_execute("BEGIN").await?;
+        client.query_one(&lock, &[&scope, &format!("{KIND}/{name}")]).await?;
+        Ok(client)
+    }
+
+    /// Adds `count` tallies to the cluster whose name ends with `suffix`.
+    pub(super) async fn load(&self, suffix: &str, count: u32) -> Result<(), ChildError> {
+        let schema = &self.schema;
+        let (scope, shards) = self.home(suffix).await?;
 
         let state = serde_json::to_string(&Tally::<true>::at(LOADED_COUNT))?;
         let value = format!(r#"{{"entity_format":1,"state":{state}}}"#).into_bytes();
