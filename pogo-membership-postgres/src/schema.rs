@@ -52,6 +52,7 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
             include_str!("sql/v3/holds.sql"),
             // Every request begins with this file's checks.
             include_str!("sql/v3/requests.sql"),
+            include_str!("sql/v3/records.sql"),
             include_str!("sql/v3/row_witness.sql"),
             include_str!("sql/v3/row_commits.sql"),
             include_str!("sql/v3/row_scans.sql"),

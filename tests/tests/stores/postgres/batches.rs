@@ -84,6 +84,22 @@ async fn batch_skips_only_the_rows_that_another_client_has_locked() {
 }
 
 #[tokio::test]
+async fn locked_record_fails_only_its_own_write() {
+    let (server, member) = start().await;
+    for key in ["free", "locked"] {
+        member.writes(key, "old").await;
+    }
+    let blocker = begin(&server, "SELECT FROM pogo.records WHERE key = 'locked' FOR SHARE").await;
+    let batch = ["free", "locked"].map(|key| member.record(key, "new"));
+
+    let outcomes = member.records.put(batch.to_vec()).await.unwrap();
+    assert_eq!(outcomes, [PutOutcome::Applied, PutOutcome::Ambiguous]);
+
+    blocker.batch_execute("ROLLBACK").await.unwrap();
+    assert_eq!(member.records.put(batch[1..].to_vec()).await.unwrap(), [PutOutcome::Applied]);
+}
+
+#[tokio::test]
 async fn import_and_erasure_shrink_until_they_fit_the_statement_timeout() {
     let (server, member) = start_slow("entity_rows").await;
     let batch = commits(&member, &["a", "b", "c", "d", "e", "f", "g"], &write("state")).await;
