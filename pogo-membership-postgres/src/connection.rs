@@ -11,7 +11,7 @@ use pogo_core::{
     shell::Advice,
     store::log_store::{Caller, StoreError, session_id},
 };
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     NAME, Schema,
@@ -44,6 +44,8 @@ pub(crate) struct Connection {
     pub(crate) scope: Option<i32>,
     /// The channel on which writers announce urgent entries.
     pub(crate) channel: String,
+    /// Whether the feed is polling without waiting for notifications.
+    pub(crate) is_feed_busy: watch::Sender<bool>,
     pub(crate) durability: Durability,
     /// The version of the schema when it was last read.
     schema_version: AtomicU32,
@@ -101,6 +103,7 @@ impl Connection {
             server: reply.get("out_server")?,
             scope,
             channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
+            is_feed_busy: watch::Sender::new(false),
             durability: server.durability,
             schema_version: AtomicU32::new(schema_version),
             index,

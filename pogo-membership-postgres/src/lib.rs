@@ -21,6 +21,7 @@ mod holds;
 mod lane;
 mod maintenance;
 mod membership;
+mod pacing;
 mod pool;
 mod reader;
 mod requests;

@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use futures_util::FutureExt;
 use pogo_core::store::{
     lock,
     log_store::{ErrorKind, StoreError},
@@ -10,7 +11,8 @@ use pogo_core::store::{
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    LOG, connection::Connection, rows, server_clock::Reading, store::Store, values::millis,
+    LOG, connection::Connection, pacing::delay_notification, rows, server_clock::Reading,
+    store::Store, values::millis,
 };
 
 const VACUUM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -67,6 +69,10 @@ pub(crate) async fn maintain_once(
 async fn announce_changes(store: &Store, connection: &Connection) -> Infallible {
     loop {
         store.changed.notified().await;
+        delay_notification(&connection.is_feed_busy).await;
+
+        // This notification also covers the entries that were written during the delay.
+        store.changed.notified().now_or_never();
         connection.notify(&connection.channel).await;
     }
 }

@@ -1,6 +1,6 @@
 //! Reads snapshots, and polls the change log.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use pogo_core::{
@@ -11,22 +11,15 @@ use pogo_core::{
         random_u64,
     },
 };
+use tokio::time::{Instant, sleep};
 
 use crate::{
     NAME,
     connection::Connection,
     lane::Lane,
+    pacing::{LONG_PAUSE, Pause, Poll},
     values::{Argument, Reply, bigint},
 };
-
-/// The polling interval while the log grows, or if no notifications arrive.
-const SHORT_PAUSE: Duration = Duration::from_millis(50);
-/// The interval otherwise. A notification is only a hint, because its sender can fail.
-const LONG_PAUSE: Duration = Duration::from_millis(250);
-/// A poll that returns this many bytes belongs to a burst of writes.
-const BURST_BYTES: usize = 16 * 1024;
-/// The shortest interval during a burst. Fewer and larger polls leave more of the server's time to the writers.
-const BURST_PAUSE: Duration = Duration::from_millis(20);
 
 /// The lane of a feed.
 #[derive(Debug)]
@@ -36,9 +29,8 @@ pub(crate) struct Reader {
     lane: Lane,
     /// Whether notifications arrive, once that has been tested.
     is_listening: Option<bool>,
-    /// The longest wait before the next poll.
-    pause: Option<Duration>,
-    is_in_burst: bool,
+    /// The wait before the next poll, unless entries are left.
+    pause: Option<Pause>,
 }
 
 impl Reader {
@@ -49,7 +41,6 @@ impl Reader {
             cluster,
             is_listening: None,
             pause: None,
-            is_in_burst: false,
         }
     }
 
@@ -111,22 +102,22 @@ impl LogReader for Reader {
             // Some poolers reject `LISTEN`. If the socket has failed instead, the poll reports that.
             self.is_listening = Some(self.listen().await.unwrap_or(false));
         }
-        if let Some(pause) = self.pause {
-            if self.is_in_burst {
-                tokio::time::sleep(BURST_PAUSE).await;
+        if let Some(Pause { fixed, unless_notified }) = self.pause {
+            // Even a timer of no length waits for the next tick.
+            if !fixed.is_zero() {
+                sleep(fixed).await;
             }
-            self.lane.is_notified_within(pause).await;
+            self.lane.is_notified_within(unless_notified).await;
         }
+
+        let began = Instant::now();
         let reply = self.call("feed_v1", &[&after, &bigint(limit)]).await?;
         let entries = entries(&reply)?;
-        self.is_in_burst = entries.iter().map(|it| it.bytes).sum::<usize>() >= BURST_BYTES;
-        self.pause = if reply.get("has_more")? {
-            None
-        } else if entries.is_empty() && self.is_listening == Some(true) {
-            Some(LONG_PAUSE)
-        } else {
-            Some(SHORT_PAUSE)
-        };
+
+        let poll = Poll::of(&entries, began.elapsed());
+        let has_more: bool = reply.get("has_more")?;
+        self.pause = (!has_more).then(|| poll.pause(self.is_listening == Some(true)));
+        self.connection.is_feed_busy.send_replace(poll.is_busy());
         Ok(entries)
     }
 }
