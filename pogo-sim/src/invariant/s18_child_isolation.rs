@@ -89,6 +89,10 @@ impl NoHarm {
             one.held <= self.shifted.max(cordoned) + self.knowledge.round_trips(1, picture);
         let leaving = picture.hosts.get(&one.host).is_some_and(|host| host.leaving);
         let has_gone_idle = self.suspended.contains(&(child.clone(), one.stamp));
+        let is_restored = self
+            .restored
+            .get(child)
+            .is_some_and(|written| one.since <= *written + self.knowledge.round_trips(2, picture));
         match reason {
             "terminated" => asked.is_some_and(|it| it.may_end),
             "idle" => has_gone_idle || has_fault,
@@ -98,13 +102,10 @@ impl NoHarm {
                 // Allow for clock drift.
                 let timeout = self.start_timeout.mul_f64(0.99);
                 let hangs = one.ready.is_none() && one.since + timeout <= now;
-                let is_restored = self.restored.get(child).is_some_and(|written| {
-                    one.since <= *written + self.knowledge.round_trips(2, picture)
-                });
                 // A start that precedes the idle mark gets a new version from that mark and the wake (R32).
                 hangs || asked_since || is_restored || has_fault || has_gone_idle
             }
-            "superseded" => has_fault || shifted || self.doubled.contains_key(child),
+            "superseded" => has_fault || shifted || is_restored || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
             "moving" if self.offers.has_since(child, one.held) => true,
 

@@ -17,7 +17,7 @@ use pogo_test_support::{by_tier, seeds};
 use self::{
     accounts::UNIT,
     case::{Case, Homes, Interruption, Procedure},
-    site::{DETECTION, MEMBERS, Site},
+    site::{DETECTION, DORMANT, MEMBERS, Site},
 };
 
 fn run(case: Case) {
@@ -72,6 +72,19 @@ fn saved_entity_that_a_vacant_one_has_displaced_is_reported() {
 
     assert!(site.restore_backup());
     assert!(!site.judge().is_exact());
+}
+
+#[test]
+fn fork_with_the_only_checkpoint_of_an_entity_is_reported() {
+    let mut site = Site::start(Case::plain(Procedure::EverythingOnGossip, Homes::Children));
+    site.replace_cluster(&MEMBERS);
+
+    let deposit = site.account(DORMANT).book(site.member(), 1, None);
+    site.finish(deposit).unwrap();
+    site.save_daily(false);
+
+    assert!(site.restore_backup());
+    assert_eq!(site.judge().problems, ["wallet/11 has a fork"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    BATCH, SnapshotError, batches,
+    SnapshotError, batches,
     file::IndexedChild,
     restore::RestoreReport,
     row_targets::{RowTargets, kind_of},
@@ -11,15 +11,16 @@ use super::{
     target::Target,
 };
 use crate::{
+    host::Workload,
     id::Kind,
     membership::Guarantee,
-    node::features::{
-        sets::plan::spec_key,
-        snapshot::{is_runnable, state_json},
-    },
+    node::features::snapshot::{Stored, is_runnable, state_json},
     runtime::{
         handle::supervisor::Supervisor,
-        operations::loss::{Consequence, LossRecord},
+        operations::{
+            loss::{Consequence, LossRecord},
+            rows::workload_of,
+        },
     },
 };
 
@@ -30,6 +31,13 @@ struct Comparison {
     lost: BTreeSet<Kind>,
     /// Whether an entity keeps a state that the snapshot does not have.
     has_others: bool,
+}
+
+/// Returns whether an entity has been deleted, or will soon delete itself. The status then shows none of its forks.
+fn is_vacant(stored: &Stored) -> bool {
+    let checkpoint = stored.state.as_ref().and_then(state_json);
+    !stored.spec.as_ref().is_some_and(is_runnable)
+        || checkpoint.is_none_or(|checkpoint| workload_of(&checkpoint) == Workload::Cleanup)
 }
 
 impl Target {
@@ -143,13 +151,12 @@ impl<B> Supervisor<B> {
         };
         let skipped: Vec<_> = children.iter().filter(is_skipped).collect();
 
-        for batch in skipped.chunks(BATCH) {
-            let keys: Vec<_> = batch.iter().map(|child| spec_key(&child.stateless.id)).collect();
-            let specs = self.retrying(|| self.get_records(keys.clone())).await?;
+        for batch in batches(&skipped, |_| true) {
+            let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
+            let stored = self.retrying(|| self.get_children(&ids)).await?;
 
-            let ended =
-                batch.iter().zip(specs).filter(|(_, spec)| !spec.as_ref().is_some_and(is_runnable));
-            kinds.extend(ended.filter_map(|(child, _)| Some(child.entity.as_ref()?.kind.clone())));
+            let vacant = batch.iter().zip(stored).filter(|(_, stored)| is_vacant(stored));
+            kinds.extend(vacant.filter_map(|(child, _)| Some(child.entity.as_ref()?.kind.clone())));
         }
         Ok(kinds)
     }
