@@ -24,6 +24,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// Bounds the memory that a damaged length can claim. Records are far smaller.
 const MAX_ITEM_BYTES: usize = 64 * 1024 * 1024;
 
+/// The last bytes of a snapshot file, which identify it.
+pub(super) type Checksum = [u8; CHECKSUM_BYTES];
+
 impl ClusterSnapshot {
     /// Checks the first bytes of a file, however few, so that a wrong file is refused before it is transferred.
     ///
@@ -175,8 +178,8 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
         self.unread == 0 && self.used == self.buffer.len()
     }
 
-    /// Skips what later releases may append, and verifies the checksum.
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    /// Skips what later releases may append, and returns the verified checksum.
+    pub(super) fn finish(mut self) -> io::Result<Checksum> {
         while self.unread > 0 {
             self.used = self.buffer.len();
             self.read_more()?;
@@ -184,7 +187,7 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
         let mut expected = [0; CHECKSUM_BYTES];
         self.source.read_exact(&mut expected)?;
         if self.checksum.digest() == u64::from_le_bytes(expected) {
-            Ok(())
+            Ok(expected)
         } else {
             Err(invalid(Damaged))
         }

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    codec::{Decoder, Encoder, Extent, invalid},
+    codec::{Checksum, Decoder, Encoder, Extent, invalid},
     spool::Slot,
 };
 use crate::node::features::snapshot::{
@@ -23,6 +23,7 @@ use crate::record::Record;
 /// Pass it to [`Supervisor::restore_snapshot_file`](crate::runtime::Supervisor::restore_snapshot_file).
 pub struct SnapshotFile<R> {
     pub(super) source: R,
+    pub(super) checksum: Checksum,
     /// Everything except the children and the rows.
     pub(super) outline: ClusterSnapshot,
     pub(super) children: Vec<IndexedChild>,
@@ -128,7 +129,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
         let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
         let coverage = if decoder.is_at_end() { Coverage::Whole } else { decoder.item()?.0 };
         // The file may have changed since the first pass.
-        decoder.finish()?;
+        let checksum = decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
         }
@@ -144,7 +145,15 @@ impl<R: Read + Seek> SnapshotFile<R> {
             homes,
             rows: Vec::new(),
         };
-        Ok(Self { source, outline, children, rows, read_chunk: Slot::read, failure: None })
+        Ok(Self {
+            source,
+            checksum,
+            outline,
+            children,
+            rows,
+            read_chunk: Slot::read,
+            failure: None,
+        })
     }
 
     /// Writes the snapshot, or the [selected](Self::select) part of it, with blocking I/O.

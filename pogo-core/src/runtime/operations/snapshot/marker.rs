@@ -6,9 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    SnapshotError, restore::RestoreOptions, source::Checksum, target::Target, unavailable,
-};
+use super::{SnapshotError, codec::Checksum, restore::RestoreOptions, target::Target, unavailable};
 use crate::{
     membership::{Expect, Put},
     mutant::is_mutated,

@@ -101,8 +101,8 @@ pub enum SnapshotError {
     },
     /// The restore of another snapshot is [unfinished](Supervisor::unfinished_restore). Nothing was changed.
     #[error(
-        "nothing was restored, because this cluster has a part of another snapshot: {unfinished}; to use this snapshot instead, \
-         restore it into an empty cluster"
+        "nothing was restored, because this cluster has a part of another snapshot: {unfinished}; if a save has replaced that file, \
+         use FILE.previous; to use this snapshot instead, restore it into an empty cluster"
     )]
     #[non_exhaustive]
     OtherSnapshot {

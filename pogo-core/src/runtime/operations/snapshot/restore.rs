@@ -218,11 +218,12 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let SnapshotFile { source, outline, children, rows, failure, .. } = file;
+        let SnapshotFile { source, checksum, outline, children, rows, failure, .. } = file;
         if let Some(error) = failure {
             return Err(SnapshotError::File { reason: error.to_string() });
         }
-        self.restore(&outline, (children, rows), Source::file(source), options, progress).await
+        self.restore(&outline, (children, rows), Source::file(source, checksum), options, progress)
+            .await
     }
 
     /// Checks the children and rows in `content`, writes the rest of `outline`, and then writes them.
@@ -238,8 +239,7 @@ impl<B> Supervisor<B> {
         let is_whole = outline.coverage != Coverage::Selection;
         let total = content.0.len() + outline.homes.iter().map(|home| home.rows).sum::<usize>();
 
-        let mut unfinished =
-            UnfinishedRestore::new(total, source.checksum(outline).await?, options);
+        let mut unfinished = UnfinishedRestore::new(total, source.checksum(outline), options);
         let earlier = if is_whole {
             member.continued_restore(&unfinished, outline.coverage).await?
         } else {

@@ -1,7 +1,7 @@
 //! Reads the saved states and rows during a restore.
 
 use std::{
-    io::{self, Read, Seek, SeekFrom},
+    io::{self, Read, Seek},
     sync::{Arc, Mutex},
 };
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{
     SnapshotError, blocking,
-    codec::{Encoder, invalid},
+    codec::{Checksum, Encoder, invalid},
     file::{IndexedChild, Location},
     spool::Slot,
 };
@@ -18,21 +18,21 @@ use crate::{
     store::lock,
 };
 
-/// The last bytes of a snapshot file, which identify it.
-pub(super) type Checksum = [u8; 8];
-
 pub(super) trait ReadSeek: Read + Seek + Send {}
 
 impl<T: Read + Seek + Send> ReadSeek for T {}
 
 /// The file of a snapshot, unless all of it is in memory.
-pub(super) struct Source(Option<Arc<Mutex<Box<dyn ReadSeek>>>>);
+pub(super) struct Source {
+    file: Option<Arc<Mutex<Box<dyn ReadSeek>>>>,
+    checksum: Option<Checksum>,
+}
 
 impl Source {
-    pub(super) const MEMORY: Self = Self(None);
+    pub(super) const MEMORY: Self = Self { file: None, checksum: None };
 
-    pub(super) fn file(file: impl ReadSeek + 'static) -> Self {
-        Self(Some(Arc::new(Mutex::new(Box::new(file)))))
+    pub(super) fn file(file: impl ReadSeek + 'static, checksum: Checksum) -> Self {
+        Self { file: Some(Arc::new(Mutex::new(Box::new(file)))), checksum: Some(checksum) }
     }
 
     pub(super) async fn children(
@@ -60,28 +60,15 @@ impl Source {
     }
 
     /// Returns the checksum at the end of the file. A snapshot in memory has that of the file which it would be written to.
-    pub(super) async fn checksum(
-        &self,
-        snapshot: &ClusterSnapshot,
-    ) -> Result<Checksum, SnapshotError> {
-        if self.0.is_none() {
-            return Ok(checksum_of(snapshot));
-        }
-
-        self.read(|file| {
-            let mut checksum = Checksum::default();
-            file.seek(SeekFrom::End(-8))?;
-            file.read_exact(&mut checksum)?;
-            Ok(checksum)
-        })
-        .await
+    pub(super) fn checksum(&self, snapshot: &ClusterSnapshot) -> Checksum {
+        self.checksum.unwrap_or_else(|| checksum_of(snapshot))
     }
 
     async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut dyn ReadSeek) -> io::Result<T> + Send + 'static,
     ) -> Result<T, SnapshotError> {
-        let result = match self.0.clone() {
+        let result = match self.file.clone() {
             Some(file) => blocking(move || work(&mut **lock(&file))).await,
             None => work(&mut io::empty()),
         };
