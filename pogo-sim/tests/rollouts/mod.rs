@@ -168,6 +168,42 @@ fn late_failures_halt_a_rollout_and_a_store_outage_does_not_resume_it() {
 }
 
 #[test]
+fn outage_of_the_broker_resumes_a_halted_rollout_only_after_five_minutes() {
+    for_each_seed(2, |seed| {
+        let release = if seed % 2 == 0 { Release::FailsAfter(5) } else { Release::Unhealthy };
+        let mut service = Service::on(STORE, seed);
+        let halted = deploy_until_halted(&mut service, release).pop().unwrap();
+        assert!(service.within(30, |service| !service.ready.contains_key(&halted)));
+
+        let seconds = service.draw(3..120);
+        service.fail_broker(Outage::AllConnections, seconds);
+        assert!(!service.becomes_available(&halted, seconds + 200), "{release:?} resumes");
+
+        // The update may be the repair.
+        service.fail_broker(Outage::AllConnections, 1_000);
+        assert!(service.becomes_available(&halted, 400));
+        service
+    });
+}
+
+#[test]
+fn crashed_member_is_no_sign_that_an_outage_spares_the_others() {
+    let mut service = Service::on(STORE, 0);
+    let member = service.add(Release::Good);
+    service.pass(10);
+
+    // The reports of `m0` outlast the outage, and its children then start well on the other members.
+    service.members.retain(|name| name != "m0");
+    service.sim.crash("m0").unwrap();
+    service.fail_broker(Outage::AllConnections, 7);
+    for _ in 0..60 {
+        service.pass(1);
+        assert_eq!(service.problems("m1"), []);
+        assert!(service.ready.contains_key(&member));
+    }
+}
+
+#[test]
 fn probe_that_has_passed_for_a_minute_survives_a_fault_which_the_status_reports() {
     let mut service = Service::start(0);
 

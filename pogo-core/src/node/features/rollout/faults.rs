@@ -26,7 +26,7 @@ use crate::{
 const REASON_CHARS: usize = 1_000;
 
 /// The fewest unwell children that are a fault of their kind. A single child may have a problem of its own.
-const FEWEST_UNWELL: usize = 2;
+pub(super) const FEWEST_UNWELL: usize = 2;
 
 /// Reads the cluster state on behalf of this process's trial.
 #[derive(Clone, Copy)]
@@ -56,7 +56,7 @@ impl<'a> Observer<'a> {
 
         let mut finding =
             self.rejection_fault().or_stronger(self.kind_fault()).or_stronger(self.crash_fault());
-        if outages::upholds_verdict(self) {
+        if outages::upholds_verdict(self, &finding) {
             finding = finding.or_stronger(Finding::Undecided);
         }
 

@@ -31,7 +31,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use self::{
     condition::{Condition, Survey, holder_in},
-    confirmation::PendingChange,
+    confirmation::{AwaitedEchoes, PendingChange},
     faults::Observer,
     lists::WatchedLists,
     only_child::TentativeRejections,
@@ -75,6 +75,9 @@ pub(in crate::node) struct Rollout {
     unwell_at_join: BTreeSet<ChildId>,
     trial: Trial,
     pending_change: Option<PendingChange>,
+    awaited_echoes: AwaitedEchoes,
+    /// When the children of this failing process began to fail on the other members too.
+    dependency_failed_at: Option<Timestamp>,
     /// The children whose latest failure on this member was part of an outage.
     excused: BTreeSet<ChildId>,
     retries: Retries,
@@ -170,6 +173,7 @@ pub(in crate::node) fn review(node: &mut Node) {
     let deadlines = [
         rollout.trial.deadline(now),
         rollout.pending_change.and_then(PendingChange::deadline),
+        rollout.awaited_echoes.deadline(now),
         outages::deadline(node),
         rollout.lists.deadline(),
         next_retry,
@@ -182,6 +186,7 @@ pub(in crate::node) fn review(node: &mut Node) {
 
 fn advance_trial(node: &mut Node) {
     node.rollout.excused = Observer::of(node).map(outages::excused_children).unwrap_or_default();
+    node.rollout.dependency_failed_at = Observer::of(node).and_then(outages::dependency_failed_at);
 
     let Some(observer) = Observer::of(node) else { return };
     let mut observation = observer.observe();
@@ -191,6 +196,10 @@ fn advance_trial(node: &mut Node) {
         // The last verdict stands, even if it is `Waiting`.
         observation.finding = Finding::Undecided;
         observation.awaits_share = true;
+    }
+    if matches!(observation.finding, Finding::Witnessed(..)) {
+        // The outage is over, and another one may uphold the verdict anew.
+        node.rollout.dependency_failed_at = None;
     }
     node.rollout.trial.observe(node.now.mono, observation);
 }
