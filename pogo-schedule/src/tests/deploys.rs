@@ -19,8 +19,10 @@ use crate::{Missed, Outcome, Overlap, Run, RunRecord, Schedule, ScheduleState};
 
 const JOBS: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
-/// Longer than any jitter, run and catch-up together.
+/// Longer than any jitter and run together.
 const QUIET_TIME: Duration = Duration::from_secs(45);
+/// The runs that are owed start in turn. At most 20 can wait, and each takes up to 7 s.
+const CATCH_UP_SECONDS: u32 = 150;
 /// Any two of these have a common due time in each minute.
 const EXPRESSIONS: [&str; 6] = [
     "@every 2s",
@@ -84,36 +86,43 @@ impl Job {
         Ok(())
     }
 
-    /// Checks the due times that both releases name, and returns their number.
-    fn check(&self, mode: Exclusivity, context: &str) -> usize {
-        let starts = self.starts.lock().unwrap();
+    /// Returns the due times so far that both releases name, except the most recent ones.
+    fn common_due_times(&self) -> Vec<SystemTime> {
         let outcomes = self.outcomes.lock().unwrap();
+        let first = outcomes.iter().map(|run| run.due).min().unwrap();
+        let last = outcomes.iter().map(|run| run.due).max().unwrap() - QUIET_TIME / 3;
+
+        let of_old = self.old.schedule.cron.all_after(first).take_while(|due| *due <= last);
+        of_old.filter(|due| self.new.schedule.cron.names(*due)).collect()
+    }
+
+    fn outcomes_of(&self, due: SystemTime) -> Vec<RunRecord> {
+        let covers = |run: &&RunRecord| (run.due..=run.last_due.unwrap_or(run.due)).contains(&due);
+        self.outcomes.lock().unwrap().iter().filter(covers).cloned().collect()
+    }
+
+    /// Checks that each of the due times `common` has exactly one outcome.
+    fn check(&self, common: &[SystemTime], mode: Exclusivity, context: &str) {
+        let starts = self.starts.lock().unwrap();
         let distinct: BTreeSet<_> = starts.iter().collect();
         assert_eq!(distinct.len(), starts.len(), "{context}: a due time has run twice");
 
         // Only a quorum run restarts for a grace period, and only for a shorter one.
         let is_replaced = |run: &&RunRecord| run.reason.as_deref() == Some("the job was replaced");
         if mode == Exclusivity::Strict || self.old.grace == self.new.grace {
-            assert_eq!(outcomes.iter().find(is_replaced), None, "{context}");
+            assert_eq!(self.outcomes.lock().unwrap().iter().find(is_replaced), None, "{context}");
         }
 
-        let first = outcomes.iter().map(|it| it.due).min().unwrap();
-        let last = outcomes.iter().map(|it| it.due).max().unwrap() - QUIET_TIME / 3;
-        let of_old = self.old.schedule.cron.all_after(first).take_while(|due| *due <= last);
-        let common: Vec<_> = of_old.filter(|due| self.new.schedule.cron.names(*due)).collect();
-
-        for due in &common {
-            let covers =
-                |run: &&RunRecord| (run.due..=run.last_due.unwrap_or(run.due)).contains(due);
-            let found: Vec<_> = outcomes.iter().filter(covers).collect();
-            let [run] = found[..] else { panic!("{context}: {due:?} has the outcomes {found:?}") };
+        assert!(!common.is_empty(), "{context}: no due time is checked");
+        for due in common {
+            let found = self.outcomes_of(*due);
+            let [run] = &found[..] else { panic!("{context}: {due:?} has the outcomes {found:?}") };
             assert_eq!(
                 distinct.contains(due),
                 run.outcome != Outcome::Skipped,
                 "{context}: {run:?}"
             );
         }
-        common.len()
     }
 }
 
@@ -237,8 +246,15 @@ fn due_time_that_both_releases_name_gets_exactly_one_outcome() {
         deployment.cluster.run_for(QUIET_TIME).unwrap();
 
         for (index, job) in deployment.service.jobs.iter().enumerate() {
-            let context = format!("seed {seed}, job {index}");
-            assert!(job.check(deployment.mode, &context) > 0, "{context}: no due time was checked");
+            let common = job.common_due_times();
+            for _ in 0..CATCH_UP_SECONDS {
+                if common.iter().all(|due| !job.outcomes_of(*due).is_empty()) {
+                    break;
+                }
+                deployment.cluster.run_for(SECOND).unwrap();
+            }
+
+            job.check(&common, deployment.mode, &format!("seed {seed}, job {index}"));
         }
     }
 }
