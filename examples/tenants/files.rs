@@ -6,7 +6,7 @@ use pogo::ChildContext;
 use serde::{Deserialize, Serialize};
 use tokio::fs;
 
-use crate::database::{Database, Result};
+use crate::database::{Database, Result, Tenant};
 
 #[derive(Clone)]
 pub(crate) struct Files {
@@ -51,8 +51,9 @@ impl Database for Files {
     type State = Progress;
     type Subscription = Subscription;
 
-    async fn tenants(self) -> Result<Vec<String>> {
-        Ok(self.read().await?.tenants)
+    async fn tenants(self) -> Result<Vec<Tenant>> {
+        let names = self.read().await?.tenants;
+        Ok(names.into_iter().map(|name| Tenant { name, cost: 1 }).collect())
     }
 
     async fn batch(&self, _tenant: &str) -> Result<i64> {

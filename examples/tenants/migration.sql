@@ -4,7 +4,9 @@ SELECT pg_advisory_xact_lock(hashtext('tenants migration'));
 CREATE TABLE IF NOT EXISTS tenants (
     name text PRIMARY KEY,
     -- The most events that the worker processes per second.
-    batch bigint NOT NULL DEFAULT 1 CHECK (batch >= 0)
+    batch bigint NOT NULL DEFAULT 1 CHECK (batch >= 0),
+    -- The tenant's size, relative to the others. Each member gets about the same sum.
+    cost smallint NOT NULL DEFAULT 1 CHECK (cost > 0)
 );
 
 -- A tenant's events must commit in the order of their positions. Otherwise the worker can skip one.

@@ -16,11 +16,13 @@ use pogo::{
 use tokio::{net::TcpListener, sync::oneshot, time::timeout};
 
 use crate::{
-    database::Database,
+    database::{Database, Tenant},
     worker::{Report, Worker},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// After a failover, only this many workers of each member connect to the database at once.
+const CONCURRENT_STARTS: u32 = 4;
 
 pub(crate) async fn run<D: Database>(database: D) -> Exit {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
@@ -38,6 +40,9 @@ pub(crate) async fn run<D: Database>(database: D) -> Exit {
         .exclusivity(Exclusivity::Singleton)
         .kind(Worker { database: database.clone() })
         .declare_from(Worker::<D>::KIND, POLL_INTERVAL, move || database.clone().tenants())
+        .max_load(1.1)
+        .cost_of(Worker::<D>::KIND, |tenant: &Tenant| tenant.cost)
+        .max_starts(Worker::<D>::KIND, CONCURRENT_STARTS)
         .start()
         .await?;
     let shutdown = member.shutdown_requested();

@@ -73,7 +73,7 @@ impl<D: Database> Child for Worker<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::Files;
+    use crate::{database::Tenant, files::Files};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn worker_follows_its_settings_and_continues_on_another_member() -> Exit {
@@ -90,8 +90,8 @@ mod tests {
         };
 
         let first = join("first").await?;
-        for tenant in files.clone().tenants().await? {
-            first.start_child(ChildSpec::new::<Worker<Files>>(&tenant, &tenant)?).await?;
+        for Tenant { name, cost } in files.clone().tenants().await? {
+            first.start_child(ChildSpec::new::<Worker<Files>>(&name, &name)?.cost(cost)).await?;
         }
         let worker = first.named::<Worker<Files>>("acme")?;
         assert_eq!(worker.call(&()).await?.batch, 1);

@@ -449,7 +449,7 @@ pub struct ChildSpec {
     /// Overrides the scope's exclusivity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusivity: Option<Exclusivity>,
-    /// Labels for display and filtering. They do not affect placement.
+    /// Labels for display and filtering. Only the one that holds the [cost](Self::cost) affects placement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: Labels,
     #[serde(skip)]

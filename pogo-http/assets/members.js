@@ -17,11 +17,12 @@ export class Members {
   draw() {
     const { members, left } = this.model;
     const loads = this.model.loadsByName();
-    const most = Math.max(1, ...[...members.keys()].map((name) => loads.get(name) ?? 0));
+    const costs = this.model.costsByName();
+    const most = Math.max(1, ...[...members.keys()].map((name) => costs.get(name) ?? loads.get(name) ?? 0));
     const names = [...members.keys()].sort(natural);
     const gone = [...left].filter(([name, { since }]) => !members.has(name) && now() - Date.parse(since) < SHORT_WHILE)
       .sort(([, a], [, b]) => (a.since < b.since ? 1 : -1)).slice(0, MOST_GONE);
-    const wanted = [...names.map((name) => this.member(members.get(name), loads.get(name) ?? 0, most)), ...gone.map(([name, how]) => this.gone(name, how))];
+    const wanted = [...names.map((name) => this.member(members.get(name), loads.get(name) ?? 0, costs.get(name), most)), ...gone.map(([name, how]) => this.gone(name, how))];
     const keep = new Set(wanted);
     for (const [key, item] of this.items) {
       if (keep.has(item.element)) continue;
@@ -32,7 +33,7 @@ export class Members {
     wanted.forEach((element, at) => { if (this.list.children[at] !== element) this.list.insertBefore(element, this.list.children[at] ?? null); });
   }
 
-  member(member, load, most) {
+  member(member, load, cost, most) {
     const { name } = member.id;
     let item = this.items.get(name);
     if (!item) this.items.set(name, item = this.item(name));
@@ -45,8 +46,8 @@ export class Members {
     item.state.className = `tag ${state ? "warn" : "ok"}`;
     item.asked.hidden = !member.is_me;
     setText(item.load_, number(load));
-    setText(item.unit, load === 1 ? " child" : " children");
-    item.bar.style.width = `${(load / most) * 100}%`;
+    setText(item.unit, (load === 1 ? " child" : " children") + (cost === undefined ? "" : ` · cost ${number(cost)}`));
+    item.bar.style.width = `${((cost ?? load) / most) * 100}%`;
     const pogo = member.pogo_version && member.pogo_version !== member.version && `Pogo ${member.pogo_version}`;
     const about = [member.role !== "voter" && member.role, member.version && `version ${member.version}`, pogo, `weight ${member.weight}`, labels(member.labels)].filter(Boolean).join(" · ");
     setText(item.about, about);

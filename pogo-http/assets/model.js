@@ -37,6 +37,10 @@ export class Model {
     this.replicas = 0;
     /** Children by the member's place in `names`. */
     this.loads = [];
+    /** @type {number[]} The sum of the children's costs, in the same order. */
+    this.costs = [];
+    /** The number of children whose cost is above 1. */
+    this.costly = 0;
   }
 
   /** Takes one event of the stream; answers what differs, or null where nothing does. */
@@ -109,13 +113,14 @@ export class Model {
     const note = row[5] ?? "";
     const problem = row[6] ?? false;
     const group = row[7] ?? "";
+    const cost = row[8] ?? 1;
     let child = this.children.get(id);
     if (child) {
       this.add(child, -1);
-      Object.assign(child, { kind, member, status, restarts, note, problem, group });
+      Object.assign(child, { kind, member, status, restarts, note, problem, group, cost });
     } else {
       // The last three are the picture's.
-      child = { id, kind, member, status, restarts, note, problem, group, column: null, slot: -1, lit: 0 };
+      child = { id, kind, member, status, restarts, note, problem, group, cost, column: null, slot: -1, lit: 0 };
       this.children.set(id, child);
       added.push(child);
     }
@@ -141,6 +146,16 @@ export class Model {
     if (child.problem) this.problems += by;
     if (child.group) this.replicas += by;
     if (child.member >= 0) this.loads[child.member] = (this.loads[child.member] ?? 0) + by;
+    if (child.member >= 0) this.costs[child.member] = (this.costs[child.member] ?? 0) + by * child.cost;
+    if (child.cost > 1) this.costly += by;
+  }
+
+  /**
+   * Returns the sum of the costs on each member, or an empty map if every child costs 1.
+   * @returns {Map<string, number>}
+   */
+  costsByName() {
+    return new Map(this.costly > 0 ? this.names.map((name, at) => [name, this.costs[at] ?? 0]) : []);
   }
 
   /** Returns the number of children, including those that have no row. */

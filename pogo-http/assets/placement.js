@@ -272,6 +272,7 @@ export class Placement {
     context.textAlign = "left";
     context.textBaseline = "alphabetic";
     context.font = "12px system-ui, sans-serif";
+    const costs = this.model.costsByName();
     this.shown.forEach((column, at) => {
       const [x, y] = this.place(at, layout);
       const gone = column.name !== "" && !this.model.members.has(column.name);
@@ -279,7 +280,8 @@ export class Placement {
       const name = column.name === "" ? "no member" : printable(column.name);
       const member = this.model.members.get(column.name);
       const state = gone ? " – gone" : member?.cordoned ? " – cordoned" : member?.status === "draining" ? " – draining" : "";
-      const texts = [`${name} · ${column.size}${state}`, `${name} · ${column.size}`, name];
+      const cost = costs.has(column.name) ? ` · cost ${costs.get(column.name)}` : "";
+      const texts = [`${name} · ${column.size}${cost}${state}`, `${name} · ${column.size}${state}`, `${name} · ${column.size}`, name];
       const room = layout.step - layout.gap;
       let text = texts.find((each) => context.measureText(each).width <= room) ?? name;
       while (text.length > 2 && context.measureText(text).width > room) text = `${text.slice(0, -2)}…`;
@@ -322,7 +324,7 @@ export class Placement {
     if (child) {
       const member = this.model.memberOf(child);
       this.tip.ariaLive = byKey ? "polite" : "off";
-      this.tip.textContent = printable([child.id, this.model.kinds[child.kind], STATES[child.status].name, member && `on ${member}`, child.note].filter(Boolean).join(" · "));
+      this.tip.textContent = printable([child.id, this.model.kinds[child.kind], STATES[child.status].name, member && `on ${member}`, child.cost > 1 && `cost ${child.cost}`, child.note].filter(Boolean).join(" · "));
       const [left, top] = this.corner(child, this.laid);
       const room = this.canvas.parentElement.clientWidth - this.tip.offsetWidth;
       this.tip.style.left = `${Math.max(0, Math.min(left, room))}px`;

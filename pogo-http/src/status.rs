@@ -346,7 +346,8 @@ pub fn problem(child: &ChildInfo) -> Option<String> {
         } else if child.status == Status::Starting {
             // A child that never becomes ready spends most of its time starting, not in backoff.
             let retry = || "it failed recently and is not ready yet".to_owned();
-            child.wait_reason().or_else(|| child.failed_recently.then(retry))
+            let reason = child.wait_reason().filter(|_| !child.awaits_turn());
+            reason.or_else(|| child.failed_recently.then(retry))
         } else {
             None
         }

@@ -166,6 +166,31 @@ pub struct Pass {
     /// The member of each balanced child before the offers, or `None` if the child is in transit. The map is absent if
     /// another input followed the pass in the same step.
     pub(crate) placed: Option<BTreeMap<ChildId, Option<MemberName>>>,
+    /// The costs of the children.
+    pub(crate) costs: Costs,
+}
+
+/// The costs that children declare. A child without an entry costs 1.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Costs(BTreeMap<ChildId, u16>);
+
+impl Costs {
+    pub(crate) fn set(&mut self, child: &ChildId, cost: u16) {
+        if cost > 1 {
+            self.0.insert(child.clone(), cost);
+        } else {
+            self.0.remove(child);
+        }
+    }
+
+    pub(crate) fn are_equal(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the load that these children cause.
+    pub(crate) fn sum<'a>(&self, children: impl IntoIterator<Item = &'a ChildId>) -> usize {
+        children.into_iter().map(|child| self.0.get(child).copied().map_or(1, usize::from)).sum()
+    }
 }
 
 /// State that an instance passed to `keep`.

@@ -1,6 +1,7 @@
 //! The options that the released types of [`ClientCommand`](super::ClientCommand) lack. Those types cannot gain fields.
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use pogo::{ChildSpec, Exclusivity};
 
 use super::{paging::Paging, wait_options::WaitOptions};
 
@@ -8,7 +9,26 @@ use super::{paging::Paging, wait_options::WaitOptions};
 pub(crate) struct AddedOptions {
     pub(super) waiting: WaitOptions,
     pub(super) paging: Paging,
-    pub(super) is_singleton: bool,
+    pub(super) spec: AddedSpecOptions,
+}
+
+/// The options of `start` and `replace` that change the spec.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct AddedSpecOptions {
+    is_singleton: bool,
+    cost: Option<u16>,
+}
+
+impl AddedSpecOptions {
+    pub(super) fn apply(self, mut spec: ChildSpec) -> ChildSpec {
+        if self.is_singleton {
+            spec = spec.exclusivity(Exclusivity::Singleton);
+        }
+        if let Some(cost) = self.cost {
+            spec = spec.cost(cost);
+        }
+        spec
+    }
 }
 
 impl AddedOptions {
@@ -19,16 +39,28 @@ impl AddedOptions {
             .action(ArgAction::SetTrue)
             .conflicts_with_all(["strict", "quorum", "file"])
             .help("Never run two instances at once, in the mode that the backend supports (gossip and libp2p need `quorum=N`)");
-        Paging::augment(WaitOptions::augment(pogo)).mut_subcommand("start", |it| it.arg(singleton))
+        let cost = Arg::new("cost")
+            .long("cost")
+            .value_name("N")
+            .value_parser(value_parser!(u16).range(1..))
+            .help("What the child adds to its member's load under `max_load`, from 1 (the default) to 65535; a change restarts nothing");
+
+        Paging::augment(WaitOptions::augment(pogo))
+            .mut_subcommand("start", |start| {
+                start.arg(singleton).arg(cost.clone().conflicts_with("file"))
+            })
+            .mut_subcommand("replace", |replace| replace.arg(cost))
     }
 
     /// Reads the options that [`Self::augment`] has added.
     pub(crate) fn of(pogo: &ArgMatches) -> Self {
         let start = pogo.subcommand_matches("start");
-        Self {
-            waiting: WaitOptions::of(pogo),
-            paging: Paging::of(pogo),
-            is_singleton: start.is_some_and(|it| it.get_flag("singleton")),
-        }
+        let with_spec = start.or_else(|| pogo.subcommand_matches("replace"));
+        let spec = AddedSpecOptions {
+            is_singleton: start.is_some_and(|start| start.get_flag("singleton")),
+            cost: with_spec.and_then(|command| command.get_one("cost").copied()),
+        };
+
+        Self { waiting: WaitOptions::of(pogo), paging: Paging::of(pogo), spec }
     }
 }

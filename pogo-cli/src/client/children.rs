@@ -17,6 +17,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    added_options::AddedSpecOptions,
     api::{Client, POLL_INTERVAL, path_of},
     app_status, display, groups,
     options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs},
@@ -150,12 +151,12 @@ impl Outcome {
 pub(super) async fn start(
     client: &Client,
     start: &StartArgs,
-    is_singleton: bool,
+    added: AddedSpecOptions,
 ) -> Result<Answered, ClientError> {
     let specs = match (&start.file, &start.id, &start.kind) {
         (Some(path), _, _) => text::read_specs(path).map_err(|reason| in_file(path, reason))?,
         (None, Some(id), Some(kind)) => {
-            vec![to_value(&spec(id, kind, &start.spec, is_singleton)?)?]
+            vec![to_value(&spec(id, kind, &start.spec, added)?)?]
         }
         // Unreachable: clap requires either a file, or an id and a kind.
         (None, _, _) => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
@@ -232,9 +233,10 @@ pub(super) async fn replace(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
+    added: AddedSpecOptions,
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
-    let (spec, replaced) = changed_spec(client, id, change).await?;
+    let (spec, replaced) = changed_spec(client, id, change, added).await?;
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
     let mut ids = vec![id.to_owned()];
@@ -259,7 +261,7 @@ fn spec(
     id: &str,
     kind: &str,
     args: &SpecArgs,
-    is_singleton: bool,
+    added: AddedSpecOptions,
 ) -> Result<ChildSpec, ClientError> {
     args.placement.warn_of_repeated_labels(&args.labels, &args.require);
     let value: Value = serde_json::from_str(&args.args).map_err(ClientError::Args)?;
@@ -280,10 +282,8 @@ fn spec(
     for (label, value) in &args.require {
         spec = spec.require(label, value);
     }
-    spec = args.placement.apply(spec);
-    if is_singleton {
-        spec.exclusivity = Some(Exclusivity::Singleton);
-    } else if args.strict {
+    spec = added.apply(args.placement.apply(spec));
+    if args.strict {
         spec.exclusivity = Some(Exclusivity::Strict);
     } else if let Some(size) = args.quorum {
         spec.exclusivity = Some(Exclusivity::Quorum { size });
@@ -345,6 +345,7 @@ async fn changed_spec(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
+    added: AddedSpecOptions,
 ) -> Result<(ChildSpec, Option<ChildSpec>), ClientError> {
     change.placement.warn_of_repeated_labels(&change.labels, &change.require);
     let mut spec = read_spec(client, id).await?;
@@ -365,7 +366,7 @@ async fn changed_spec(
     }
     spec.labels.extend(change.labels.iter().cloned());
     spec.placement.require.extend(change.require.iter().cloned());
-    spec = change.placement.apply(spec);
+    spec = added.apply(change.placement.apply(spec));
     spec.validate()?;
     old.labels.clone_from(&spec.labels);
     let replaced = (old != spec).then_some(old);

@@ -24,6 +24,9 @@ struct Listed {
     /// Why the queried member's backend is degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     degraded: Option<String>,
+    /// The sum of the costs of its children, if the cluster has a load bound.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    load: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,11 +40,28 @@ pub(super) async fn list(client: &Client, gone: bool) -> Result<Answered, Client
     let path = if gone || !client.json { "/v1/members?gone=true" } else { "/v1/members" };
     let members: Vec<Listed> = client.agent.request(Method::GET, path, None).await?;
     client.show(&members, |members| {
-        let rows: Vec<_> = members.iter().map(row).collect();
-        table(["MEMBER", "STATUS", "WEIGHT", "KINDS", "LABELS", "VERSION", "ADDRESS"], &rows)
-            + &members.iter().find_map(degraded_note).unwrap_or_default()
+        member_table(members) + &members.iter().find_map(degraded_note).unwrap_or_default()
     })?;
     Ok(Answered::Done)
+}
+
+/// Has a column for the loads only if the cluster has a load bound.
+fn member_table(members: &[Listed]) -> String {
+    if members.iter().all(|listed| listed.load.is_none()) {
+        let rows: Vec<_> = members.iter().map(row).collect();
+        return table(
+            ["MEMBER", "STATUS", "WEIGHT", "KINDS", "LABELS", "VERSION", "ADDRESS"],
+            &rows,
+        );
+    }
+
+    let row_with_load = |listed: &Listed| {
+        let [name, status, weight, kinds, labels, version, address] = row(listed);
+        let load = listed.load.map(|load| load.to_string()).unwrap_or_default();
+        [name, status, weight, load, kinds, labels, version, address]
+    };
+    let rows: Vec<_> = members.iter().map(row_with_load).collect();
+    table(["MEMBER", "STATUS", "WEIGHT", "LOAD", "KINDS", "LABELS", "VERSION", "ADDRESS"], &rows)
 }
 
 fn degraded_note(listed: &Listed) -> Option<String> {
@@ -52,7 +72,7 @@ fn degraded_note(listed: &Listed) -> Option<String> {
     Some(format!("\n{}\n", printable(&note)))
 }
 
-fn row(Listed { member, gone, degraded }: &Listed) -> [String; 7] {
+fn row(Listed { member, gone, degraded, .. }: &Listed) -> [String; 7] {
     let role = display::role_suffix(member);
     let forgotten = if member.forgotten { ", forgotten" } else { "" };
     let status = match gone {
@@ -113,14 +133,25 @@ async fn warn_of_loss(client: &Client) {
 pub(super) async fn plan(client: &Client, member: &str) -> Result<Answered, ClientError> {
     let path = format!("/v1/members/{}/plan-leave", segment(member));
     let plan: LeavePlan = client.agent.request(Method::GET, &path, None).await?;
-    client.show(&plan, |plan| {
-        let to = |(id, member): &(_, _)| [ToString::to_string(id), ToString::to_string(member)];
-        let mut rows: Vec<[String; 2]> = plan.moves.iter().map(to).collect();
-        let nobody = |id: &pogo::ChildId| [id.to_string(), "(no eligible member)".to_owned()];
-        rows.extend(plan.unplaceable.iter().map(nobody));
-        table(["CHILD", "WOULD MOVE TO"], &rows)
-    })?;
+    client.show(&plan, plan_table)?;
     Ok(Answered::Done)
+}
+
+/// Has a column for the costs only if a child has one.
+fn plan_table(plan: &LeavePlan) -> String {
+    let moves = plan.moves.iter().map(|(id, member)| (id, member.to_string()));
+    let unplaceable = plan.unplaceable.iter().map(|id| (id, "(no eligible member)".to_owned()));
+    let destinations = moves.chain(unplaceable);
+
+    if plan.costs.is_empty() {
+        let rows: Vec<_> = destinations.map(|(id, member)| [id.to_string(), member]).collect();
+        return table(["CHILD", "WOULD MOVE TO"], &rows);
+    }
+
+    let cost = |id| plan.costs.get(id).unwrap_or(&1).to_string();
+    let rows: Vec<_> =
+        destinations.map(|(id, member)| [id.to_string(), member, cost(id)]).collect();
+    table(["CHILD", "WOULD MOVE TO", "COST"], &rows)
 }
 
 #[cfg(test)]

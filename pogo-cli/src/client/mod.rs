@@ -68,7 +68,7 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
 /// Like [`run`], with the options that [`ClientCommand`] does not have.
 pub(crate) async fn run_with(
     command: ClientCommand,
-    AddedOptions { waiting: options, paging, is_singleton }: AddedOptions,
+    AddedOptions { waiting: options, paging, spec: added }: AddedOptions,
 ) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
@@ -91,10 +91,10 @@ pub(crate) async fn run_with(
             "this program was built without `pogo top`: build it with --features top".to_owned(),
         )),
         C::Start { start, target } => {
-            children::start(&Client::of(&target)?.wait_for_startup(), &start, is_singleton).await
+            children::start(&Client::of(&target)?.wait_for_startup(), &start, added).await
         }
         C::Replace { id, change, target } => {
-            children::replace(&Client::of(&target)?, &id, &change, options).await
+            children::replace(&Client::of(&target)?, &id, &change, added, options).await
         }
         C::Stop { ids, wait, target } => {
             control::run(Action::Stop, &ids, &target, WaitOptions { wait, ..options }).await

@@ -36,6 +36,25 @@ fn flags_override_the_environment_which_overrides_the_file() {
 }
 
 #[test]
+fn costs_are_set_and_shown_by_the_commands() {
+    let agent = Agent::start(&["--name=a", "--backend=memory://costs", "--max-load=1.1"]);
+    agent.done(&["start", "large", "--kind=idle", "--cost=40", "--wait=10s"]);
+    agent.run_child("small", &serde_json::json!({"kind": "idle", "cost": 2}));
+    assert_eq!(agent.done_json(&["members"])[0]["load"], 42);
+
+    agent.done(&["replace", "large", "--cost=50"]);
+    assert!(agent.done(&["members"]).contains("LOAD"));
+    assert!(agent.done(&["explain", "large"]).contains("cost 50: it counts towards the load of a"));
+    assert!(agent.done(&["plan", "a"]).contains("COST"));
+    assert_eq!(
+        agent.done_json(&["plan", "a"])["costs"],
+        serde_json::json!({"large": 50, "small": 2})
+    );
+
+    assert_eq!(agent.command(&["replace", "large", "--cost=0"]).status.code(), Some(2));
+}
+
+#[test]
 fn load_bound_and_placement_rules_are_explained() {
     let free = ["--json", "--name=a", "--http=127.0.0.1:0", "--backend=memory://placement"];
     for value in ["2", "2.0", "\"2\""] {

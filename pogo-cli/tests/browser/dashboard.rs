@@ -83,6 +83,17 @@ fn stop_restart_and_cordon_buttons_take_effect() {
 }
 
 #[test]
+fn member_shows_the_cost_of_its_children() {
+    let agent = Agent::alone();
+    agent.run_child("large", &json!({"kind": "idle", "cost": 40}));
+    agent.run_child("small", &json!({"kind": "idle"}));
+
+    let mut page = page(&agent, 1280);
+    page.wait("document.querySelector('[data-member]')?.innerText.includes('children · cost 41')");
+    page.screenshot("costs");
+}
+
+#[test]
 fn user_text_is_not_rendered_as_html() {
     let agent = Agent::alone();
     let evil = "<img src=x onerror=document.title='owned'>";

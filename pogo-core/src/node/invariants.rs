@@ -53,6 +53,9 @@ impl Node {
                 return violation(format!("{id}: placement selects another owner"));
             }
         }
+        if let Some(id) = self.start_limits.leaked(&self.children) {
+            return violation(format!("{id}: it counts as a start, but has no instance"));
+        }
         let due = self.children.iter().filter(|(_, child)| child.detail().due.is_some()).count();
         if due != self.timers.subjects().filter(|it| matches!(it, Timer::Child(_))).count() {
             return violation("a child timer has no matching child".to_owned());

@@ -76,7 +76,7 @@ pub(crate) use self::{
 use self::{
     child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
-    decision::{Gates, Moves},
+    decision::{Gates, Moves, StartLimits},
     disruption::Disruptions,
     features::{balance::Balancer, idle_state, rollout, sets},
     garbage_collection::Collector,
@@ -123,6 +123,7 @@ pub struct Node {
     /// When each alarm next becomes due, is retried or becomes overdue (R35).
     alarms: BTreeSet<(WallTime, ChildId)>,
     moves: Moves,
+    start_limits: StartLimits,
     disruptions: Disruptions,
     /// The children that this member cannot run (R31).
     rejections: BTreeMap<ChildId, Evidence>,
@@ -161,6 +162,7 @@ impl Node {
     pub fn new(config: Config, boot: BootId, seed: u64, now: Now) -> Self {
         let mut timers = Timers::default();
         timers.arm(Timer::Sync, now.mono + config.sync_interval);
+        let start_limits = StartLimits::new(&config.max_starts);
 
         Self {
             members: Members::new(boot, config.exclusivity),
@@ -175,6 +177,7 @@ impl Node {
             idle_copies: idle_state::IdleCopies::default(),
             alarms: BTreeSet::new(),
             moves: Moves::default(),
+            start_limits,
             disruptions: Disruptions::default(),
             rejections: BTreeMap::new(),
             rollout: rollout::Rollout::default(),

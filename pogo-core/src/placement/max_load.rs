@@ -44,7 +44,7 @@ impl MaxLoad {
         f64::from(self.0) / f64::from(ONE)
     }
 
-    /// Returns the most children that a member may run: its share times the factor, rounded up.
+    /// Returns the highest load that a member may have: its share times the factor, rounded up. `children` is the sum of all costs.
     pub fn upper_limit(self, children: usize, weight: u16, total_weight: u64) -> usize {
         let scaled = children as u128 * u128::from(weight) * u128::from(self.0);
         let limit = scaled.div_ceil(u128::from(total_weight.max(1)) * u128::from(ONE));

@@ -22,6 +22,7 @@
 
 mod budget;
 mod bulk;
+mod child_cost;
 mod keys;
 mod max_load;
 pub(crate) mod rules;
@@ -35,6 +36,7 @@ use crate::id::MemberName;
 pub use self::{
     budget::disruption_budget,
     bulk::Lanes,
+    child_cost::{COST_LABEL, cost_in},
     keys::Keys,
     max_load::{MaxLoad, MaxLoadError},
     score::{ChildKey, MemberKey, RoughScore, score},

@@ -205,6 +205,17 @@ pub enum StartError {
         /// The cause and its remedy.
         reason: &'static str,
     },
+    /// A method of the builder cannot apply to the kind that it names.
+    #[error("`{method}` cannot apply to the kind {kind:?}: {reason}")]
+    #[non_exhaustive]
+    KindSetting {
+        /// The name of the method.
+        method: &'static str,
+        /// The kind that was passed to it.
+        kind: String,
+        /// The cause and its remedy.
+        reason: String,
+    },
 }
 
 impl fmt::Debug for StartError {

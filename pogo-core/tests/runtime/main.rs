@@ -19,6 +19,7 @@ mod harmless_moves;
 mod health;
 mod isolation;
 mod jobs;
+mod load;
 mod logging;
 mod moving;
 mod observing;

@@ -3,7 +3,7 @@
 //! A snapshot of 100,000 children takes a few megabytes. Changes are batched and sent at most ten
 //! times per second.
 //!
-//! Each child is a row `[id, kind, member, status, restarts, note, is_problem, group]`. Kind and
+//! Each child is a row `[id, kind, member, status, restarts, note, is_problem, group, cost]`. Kind and
 //! member are indexes into append-only name tables. Trailing fields are omitted if they are empty.
 //!
 //! Idle entities have no row, and are only counted. An entity that becomes idle is sent as `gone`.
@@ -59,12 +59,18 @@ struct Row {
     is_problem: bool,
     /// The id of the spec of which the child is a replica.
     group: Option<String>,
+    cost: u16,
 }
 
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let head = (&self.id, self.kind, self.member, self.status);
         match (self.restarts, self.note.as_str()) {
+            (restarts, note) if self.cost > 1 => {
+                let Self { is_problem, group, cost, .. } = self;
+                (head.0, head.1, head.2, head.3, restarts, note, is_problem, group, cost)
+                    .serialize(serializer)
+            }
             (restarts, note) if self.is_problem || self.group.is_some() => {
                 (head.0, head.1, head.2, head.3, restarts, note, self.is_problem, &self.group)
                     .serialize(serializer)
@@ -178,7 +184,7 @@ impl BatchEncoder {
         let status = if is_problem && unhealthy(child).is_some() { UNHEALTHY } else { status };
         let note = problem.unwrap_or_else(|| display::note(child));
         let group = child.labels.get(REPLICA_OF).cloned();
-        Row { id, kind, member, status, restarts, note, is_problem, group }
+        Row { id, kind, member, status, restarts, note, is_problem, group, cost: child.cost() }
     }
 
     fn entity_kind_indexes(&mut self) -> Vec<usize> {

@@ -34,6 +34,9 @@ pub(crate) enum Listed {
         /// Why the backend is degraded. It is known only for the local member.
         #[serde(skip_serializing_if = "Option::is_none")]
         degraded: Option<String>,
+        /// The sum of the costs of its children, if the cluster has a load bound.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        load: Option<usize>,
     },
     /// A departed member, serialized with an extra `gone` field.
     Gone(Departed),
@@ -50,11 +53,13 @@ pub(crate) async fn list(
     } else {
         None
     };
-    let here = supervisor
-        .members()
-        .await?
-        .into_iter()
-        .map(|member| Listed::Here { degraded: degraded.take_if(|_| member.is_me), member });
+    let loads = internal::member_loads(supervisor).await?;
+    let here = supervisor.members().await?.into_iter().map(|member| Listed::Here {
+        degraded: degraded.take_if(|_| member.is_me),
+        load: loads.get(&member.id.name).copied(),
+        member,
+    });
+
     let gone = if query.gone { api.gone().list() } else { Vec::new() };
     let forgotten = internal::forgotten_names(supervisor).await?;
     let gone = gone.into_iter().map(|it| Listed::Gone(it.with_forgotten(&forgotten)));

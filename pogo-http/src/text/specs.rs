@@ -1,8 +1,11 @@
 //! Parses child specs from JSON, with the same defaults and shorthands as the command line.
 
-use std::time::Duration;
+use std::{num::NonZeroU16, time::Duration};
 
-use pogo_core::spec::{ChildSpec, Restart, Shutdown};
+use pogo_core::{
+    placement::COST_LABEL,
+    spec::{ChildSpec, Restart, Shutdown},
+};
 use serde_json::{Map, Value};
 
 use super::{names::name, values::duration};
@@ -19,6 +22,7 @@ const PLACEMENT_KEYS: [&str; 6] =
 ///
 /// `args` is optional. `"grace": "5s"` is shorthand for `shutdown`, and
 /// `"require": {"disk": "ssd"}` is shorthand for `placement`, as are the other placement rules.
+/// `"cost": 5` is shorthand for the label that holds the cost.
 /// A scheduled program with `"restart": "temporary"` becomes permanent, so that it outlives its member.
 ///
 /// # Errors
@@ -32,7 +36,7 @@ pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
         // serde does not know the shorthands, so add them to its list of expected fields.
         let is_of_spec = error.starts_with("unknown field") && error.contains("`shutdown`");
         if is_of_spec {
-            error + ", `grace`, `require`, `prefer`, `spread`, `spread-by`, `colocate`"
+            error + ", `grace`, `require`, `prefer`, `spread`, `spread-by`, `colocate`, `cost`"
         } else {
             error
         }
@@ -77,6 +81,9 @@ fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
     if let Some(labels) = fields.get_mut("labels") {
         name_labels(labels)?;
     }
+    if let Some(cost) = fields.remove("cost") {
+        put_cost(fields, &cost)?;
+    }
     for (key, rule) in
         fields.get_mut("placement").and_then(Value::as_object_mut).into_iter().flatten()
     {
@@ -90,6 +97,28 @@ fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
             }
             _ => {}
         }
+    }
+    Ok(())
+}
+
+/// Stores a cost as its label. Like `ChildSpec::cost`, it omits the default.
+fn put_cost(fields: &mut Map<String, Value>, given: &Value) -> Result<(), String> {
+    let text = given.as_str().map_or_else(|| given.to_string(), str::to_owned);
+    let cost: NonZeroU16 = text.trim().parse().map_err(|_invalid| {
+        format!("`cost` must be a whole number from 1 to 65535, not {given}")
+    })?;
+
+    // If `labels` has another type, the spec is refused later.
+    let labels = fields.entry("labels").or_insert_with(|| Map::new().into());
+    let Some(labels) = labels.as_object_mut() else { return Ok(()) };
+    if labels.contains_key(COST_LABEL) {
+        return Err(format!(
+            "`cost` is shorthand for the label `{COST_LABEL}`: set only one of them"
+        ));
+    }
+
+    if cost.get() > 1 {
+        labels.insert(COST_LABEL.to_owned(), cost.to_string().into());
     }
     Ok(())
 }
@@ -155,6 +184,15 @@ mod tests {
     }
 
     #[test]
+    fn cost_is_a_number_or_its_text() {
+        let plain = spec(json!({"id": "a", "kind": "idle"})).unwrap();
+        for (given, cost) in [(json!(1), 1), (json!(40), 40), (json!("40"), 40)] {
+            let parsed = spec(json!({"id": "a", "kind": "idle", "cost": given}));
+            assert_eq!(parsed.unwrap(), plain.clone().cost(cost));
+        }
+    }
+
+    #[test]
     fn temporary_becomes_permanent_only_for_scheduled_programs() {
         for (kind, schedule, expected) in [
             ("command", Some("@daily"), Restart::Permanent),
@@ -186,6 +224,12 @@ mod tests {
             (json!({"id": "a", "kind": "idle", "graze": "5s"}), "`grace`"),
             (json!({"id": "a", "kind": "idle", "labels": {"rack": 7}}), "as in \"7\""),
             (json!({"id": "a", "kind": "idle", "spread": true}), "`spread` must be a name"),
+            (json!({"id": "a", "kind": "idle", "cost": 0}), "from 1 to 65535, not 0"),
+            (json!({"id": "a", "kind": "idle", "cost": 2.5}), "from 1 to 65535, not 2.5"),
+            (
+                json!({"id": "a", "kind": "idle", "cost": 2, "labels": {"pogo.cost": "3"}}),
+                "only one",
+            ),
             (json!(1), "expected struct"),
         ] {
             let error = spec(value).unwrap_err();

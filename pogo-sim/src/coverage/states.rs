@@ -153,6 +153,7 @@ pub(super) const STATES: &[State] = &[
         By::Observation(|it, _| matches!(it, Observation::Rebalanced(_))),
     ),
     state("moves held back", By::Input(moves_held_back)),
+    state("start waits for its turn", By::Input(start_awaits_turn)),
     ordinary("connection to a live peer refused", refused_alive),
     ordinary("half-open connection", half_open),
     ordinary("clocks set together", stepped_together),
@@ -446,4 +447,8 @@ fn data_lost(seen: &FactContext<'_>) -> bool {
 
 fn moves_held_back(taken: &InputContext<'_>) -> bool {
     taken.inspect.moves_held_back() > 0
+}
+
+fn start_awaits_turn(taken: &InputContext<'_>) -> bool {
+    taken.inspect.waiting_starts().values().any(|count| *count > 0)
 }

@@ -184,7 +184,13 @@ impl<L: Law> World<L> {
 
     /// Makes the holder offer the child to `to`.
     pub(super) fn offers(&mut self, to: &str) -> Result<(), Violation> {
-        let pass = Pass { offers: [(child(), name(to))].into(), open: Vec::new(), placed: None };
+        let offers = [(child(), name(to))].into();
+        let pass = Pass {
+            offers,
+            open: Vec::new(),
+            placed: None,
+            costs: crate::observation::Costs::default(),
+        };
         self.observe(&Observation::Rebalanced(pass))
     }
 

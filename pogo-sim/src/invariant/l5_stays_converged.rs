@@ -79,7 +79,8 @@ impl Quiet {
         let rule = self.options.rule_of(child).filter(|_| self.options.may_rebalance(child));
         let group =
             self.healthy.iter().filter(|it| rule.is_some() && self.options.rule_of(it) == rule);
-        self.moves_left += group.count() + self.options.max_load.map_or(0, |_| picture.hosts.len());
+        let load_change = self.options.max_load.map_or(0, |_| self.options.cost_of(child).into());
+        self.moves_left += group.count() + load_change * picture.hosts.len();
         self.causes.insert(child.clone());
         self.digests_may_change |= !self.balanced_quorum.is_subset(&self.healthy);
     }

@@ -2,7 +2,8 @@
 //! together (R21).
 //!
 //! Temporary children and the children of cordoned members do not move. Groups take precedence over
-//! the load bound.
+//! the load bound. With costs, a member may exceed its limit only with children that no other member could take
+//! without becoming as full.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use pogo_core::{
 
 use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
-    observation::Observation,
+    observation::{Costs, Observation},
     observed_state::Picture,
     plan::{
         Options,
@@ -39,14 +40,20 @@ impl Balanced {
         Self { ledger: Ledger::default(), options, rejected: BTreeSet::new() }
     }
 
-    /// Checks the `placed` children out of `total`. `open` lists the members that are not cordoned.
+    /// Checks the `placed` children, which have at most the load `total`. `open` lists the members that are not cordoned.
     fn check(
         &self,
         placed: &Placed<'_>,
         total: usize,
+        costs: &Costs,
         open: &[&MemberName],
     ) -> Result<(), Violation> {
         let limit = self.options.max_load.map(|it| it.upper_limit(total, 1, open.len() as u64));
+        let load = |host: &MemberName| {
+            let children = placed.iter().filter(|(_, (at, _))| *at == host);
+            costs.sum(children.map(|(id, _)| *id))
+        };
+
         for (child, (host, stays)) in placed {
             let rule = self.options.rule_of(child);
             let siblings = || {
@@ -63,8 +70,12 @@ impl Balanced {
                 Some(Rule::Colocate(_)) => {
                     siblings().any(|(at, stays)| stays.is_empty() && at != *host)
                 }
-                Some(Rule::Prefer(_)) | None => limit
-                    .is_some_and(|it| placed.values().filter(|(at, _)| at == host).count() > it),
+                Some(Rule::Prefer(_)) | None => {
+                    let cost = costs.sum([*child]);
+                    let move_helps = costs.are_equal()
+                        || open.iter().any(|other| load(other) + cost < load(host));
+                    limit.is_some_and(|limit| load(host) > limit) && move_helps
+                }
             };
             if !self.ledger.accepts(!is_misplaced, *stays) {
                 return self.broken(
@@ -117,8 +128,9 @@ impl Law for Balanced {
                 stays | Allowance::NoEligibleMember.when(stays.is_empty() && instance.is_none());
             Some((child, (host, stays)))
         });
-        let total = node.children.keys().filter(|child| !rest.is_paused(child)).count();
-        self.check(&placed.collect(), total, &open)
+        let costs = &rest.oracle.costs;
+        let total = costs.sum(node.children.keys().filter(|child| !rest.is_paused(child)));
+        self.check(&placed.collect(), total, costs, &open)
     }
 }
 
@@ -138,7 +150,7 @@ mod tests {
             let [a, b] = ids.map(|id| ChildId::new(id).unwrap());
             let placed =
                 [(&a, (&hosts[0], Allowances::NONE)), (&b, (&hosts[second], Allowances::NONE))];
-            law.check(&placed.into(), 2, &hosts.each_ref()).is_ok()
+            law.check(&placed.into(), 2, &Costs::default(), &hosts.each_ref()).is_ok()
         };
         for (ids, good, bad) in [
             (["c0", "c1"], 2, 0),

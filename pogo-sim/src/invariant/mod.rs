@@ -56,6 +56,7 @@ mod s27_newest_list;
 mod s28_alarms;
 mod s29_revival;
 mod s30_replacement;
+mod s31_start_limit;
 
 #[cfg(test)]
 mod fixture;
@@ -213,7 +214,6 @@ impl Laws {
         let knowledge = Knowledge::new(slack, detection);
         let with_retries = knowledge.allowing(Duration::from_secs(2));
         let timely = options.request_timeout + slack + Duration::from_secs(1);
-        let start = options.start_timeout;
 
         let mut laws: Vec<Box<dyn Counted>> = vec![
             Box::new(b0_backend_contract::BackendContract::default()),
@@ -229,7 +229,7 @@ impl Laws {
             Box::new(bounded_movement(options, with_retries.clone())),
             Box::new(s09_restart_intensity::RestartIntensity::new(
                 options.restarts(),
-                start + slack,
+                options.start_timeout + slack,
                 knowledge.clone(),
             )),
             Box::new(s10_bounded_work::BoundedWork::new(options.sync_interval, options.detection)),
@@ -255,6 +255,7 @@ impl Laws {
             Box::new(s28_alarms::Alarms::new(knowledge.clone(), options.backend)),
             Box::new(s29_revival::Revival::new(knowledge.clone())),
             Box::new(s30_replacement::Replacement::new(options.backend)),
+            Box::new(s31_start_limit::StartLimit::new(options.clone())),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning::default()),

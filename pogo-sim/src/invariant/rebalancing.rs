@@ -48,6 +48,7 @@ impl Offers {
 ///
 /// Any child of a group that is out of place may move. Each other offer needs a child above an upper limit, or a free
 /// place below its recipient's lower limit. A child in transit or out of place may change the loads, and allows one more.
+/// With costs, each unit of cost counts as a child.
 pub(super) fn needless_offer<'a>(pass: &'a Pass, options: &Options) -> Option<&'a ChildId> {
     let placed = pass.placed.as_ref()?;
     let is_misplaced = |child: &ChildId| is_group_misplaced(child, placed, &pass.open, options);
@@ -58,17 +59,20 @@ pub(super) fn needless_offer<'a>(pass: &'a Pass, options: &Options) -> Option<&'
             && !matches!(options.rule_of(child), Some(Rule::Colocate(it)) if !colocated.insert(it))
     });
     let Some(bound) = options.max_load else { return for_load.next() };
-    let load = |member: &MemberName| placed.values().flatten().filter(|it| *it == member).count();
+    let load_at = |location: Option<&MemberName>| {
+        pass.costs.sum(placed.iter().filter(|(_, at)| at.as_ref() == location).map(|(id, _)| id))
+    };
+    let load = |member: &MemberName| load_at(Some(member));
     let total = pass.open.iter().map(load).sum::<usize>();
     let members = pass.open.len() as u64;
-    let in_transit = placed.values().filter(|it| it.is_none()).count();
+    let in_transit = load_at(None);
     let upper = bound.upper_limit(total, 1, members);
     let lower = bound.lower_limit(total + in_transit, 1, members);
     let excess: usize = pass.open.iter().map(|it| load(it).saturating_sub(upper)).sum();
     let recipients: BTreeSet<_> = pass.offers.values().collect();
     let deficit: usize = recipients.into_iter().map(|it| lower.saturating_sub(load(it))).sum();
-    let unsettled = placed.iter().filter(|(child, at)| at.is_none() || is_misplaced(child)).count();
-    for_load.nth(excess + deficit + unsettled)
+    let unsettled = placed.iter().filter(|(child, at)| at.is_none() || is_misplaced(child));
+    for_load.nth(excess + deficit + pass.costs.sum(unsettled.map(|(id, _)| id)))
 }
 
 /// Returns whether a child of the same group as `child` is in transit, or has a better member.
@@ -115,6 +119,7 @@ mod tests {
             offers: offers.iter().map(|(id, to)| (child(*id), member(*to))).collect(),
             open: (0..3).map(member).collect(),
             placed: Some(placed.enumerate().map(|(index, at)| (child(index), at)).collect()),
+            costs: crate::observation::Costs::default(),
         };
         needless_offer(&pass, &options).is_none()
     }

@@ -14,6 +14,9 @@ const ZONES: u32 = 3;
 /// The number of consecutive children that share one group of each type.
 const BLOCK: u32 = 16;
 
+/// The costs that consecutive children have with `costs=true`.
+const COSTS: [u16; 7] = [1, 8, 2, 1, 20, 3, 5];
+
 /// A child's placement rule, with the number of its group or zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
@@ -43,6 +46,12 @@ impl Options {
         }
     }
 
+    pub(crate) fn cost_of(&self, child: &ChildId) -> u16 {
+        let number = number(child.as_str()).filter(|_| self.costs);
+        let cost = number.and_then(|number| COSTS.get(number as usize % COSTS.len()));
+        cost.copied().unwrap_or(1)
+    }
+
     /// Returns whether the child is under the load bound or has a placement rule (R21).
     pub(crate) fn balances(&self, child: &ChildId) -> bool {
         self.max_load.is_some() || self.rule_of(child).is_some()
@@ -53,7 +62,7 @@ impl Options {
         self.max_load.is_some() || !matches!(self.rule_of(child), None | Some(Rule::Prefer(_)))
     }
 
-    /// Adds the child's placement rule to its spec, and applies the options `singletons` and `own-kinds`.
+    /// Adds the child's placement rule and cost to its spec, and applies the options `singletons` and `own-kinds`.
     pub(crate) fn with_rule(&self, mut spec: ChildSpec) -> ChildSpec {
         if let Some(kind) = self.own_kinds.get(&spec.id).and_then(own_kind) {
             spec.kind = kind;
@@ -66,6 +75,9 @@ impl Options {
         if self.singletons && resolved == Some(spec.exclusivity.unwrap_or(self.mode)) {
             spec.exclusivity = Some(Exclusivity::Singleton);
         }
+
+        let cost = self.cost_of(&spec.id);
+        spec = spec.cost(cost);
         match self.rule_of(&spec.id) {
             Some(Rule::Spread(group)) => spec.spread(format!("members-{group}")),
             Some(Rule::SpreadByZone(group)) => spec.spread_by(format!("zones-{group}"), ZONE),

@@ -146,6 +146,10 @@ options! {
     own_kinds: BTreeSet<ChildId> = BTreeSet::new(), "own-kinds";
     /// The values of `failover=F` that the processes get in turn. With 0, a process does not have the parameter.
     failover: Vec<Duration> = Vec::new(), "failover";
+    /// Whether children have different costs.
+    costs: bool = false, "costs";
+    /// The most children of the kind `sim` that start at once on one member, if there is a limit.
+    max_starts: Option<NonZeroU32> = None, "max-starts";
 }
 
 /// The membership backend of a simulated cluster.

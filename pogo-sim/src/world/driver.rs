@@ -408,9 +408,23 @@ impl World {
         self.contact_depth -= 1;
     }
 
+    /// Records a change of a member's probation, which is a cordon that no client has requested.
+    fn track_probation(&mut self, host: MemberName, member: &MemberView) {
+        let has_changed = if member.probation {
+            self.on_probation.insert(member.id.boot)
+        } else {
+            self.on_probation.remove(&member.id.boot)
+        };
+
+        if has_changed {
+            self.record(Fact::Cordon(host));
+        }
+    }
+
     /// Handles an event that a node emits to its subscribers.
     fn handle_node_event(&mut self, name: &MemberName, event: node::Event) {
         self.track_idle_state(name, &event);
+        self.track_cost(&event);
         let host = name.clone();
         match &event {
             node::Event::Bug { what } => {
@@ -425,15 +439,7 @@ impl World {
                 self.record(Fact::Cordon(host));
             }
             node::Event::Member(me) if me.is_me => {
-                // A probation is a cordon that no client requested.
-                let changed = if me.probation {
-                    self.on_probation.insert(me.id.boot)
-                } else {
-                    self.on_probation.remove(&me.id.boot)
-                };
-                if changed {
-                    self.record(Fact::Cordon(host));
-                }
+                self.track_probation(host, me);
             }
             node::Event::Child(child)
                 if child.waits_for.is_some() && self.application.is_none() =>

@@ -79,7 +79,7 @@ use crate::{
     observation::Observation,
     observed_state::Picture,
     oracle::Oracle,
-    plan::{ChildPlan, Defect, Op, Options, Plan, groups, own_kind, roles::role_of},
+    plan::{ChildPlan, Defect, KIND, Op, Options, Plan, groups, own_kind, roles::role_of},
     queue::Queue,
     store::Strength,
     trace_event::Fact,
@@ -505,6 +505,7 @@ fn node_config(options: &Options, metadata: MemberMetadata) -> node::Config {
     config.retention = options.retention;
     config.restart = options.restarts();
     config.max_moves = options.max_moves;
+    config.max_starts.extend(KIND.parse().ok().zip(options.max_starts));
     config.await_requests = true;
     config.max_load = options.max_load;
     config.rebalance_delay = options.rebalance_delay;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::MemberStatus,
-    node::{Inspect, Listing, Status},
+    node::{Event, Inspect, Listing, Status},
     time::Now,
 };
 
 use super::World;
-use crate::observation::{Observation, Pass};
+use crate::observation::{Costs, Observation, Pass};
 
 impl World {
     /// Returns the children that a member holds and owns, if its next input may begin with a pass.
@@ -50,7 +50,18 @@ impl World {
             placed.extend(offers.keys().map(|id| (id.clone(), Some(me.clone()))));
             placed
         });
-        self.observe(&Observation::Rebalanced(Pass { offers, open, placed }));
+
+        let mut costs = Costs::default();
+        for child in inspect.children(Listing::Global) {
+            costs.set(&child.id, child.cost());
+        }
+        self.observe(&Observation::Rebalanced(Pass { offers, open, placed, costs }));
+    }
+
+    pub(super) fn track_cost(&mut self, event: &Event) {
+        if let Event::Child(child) = event {
+            self.oracle.costs.set(&child.id, child.cost());
+        }
     }
 
     /// Returns the member of each balanced child, or `None` for a child in transit.

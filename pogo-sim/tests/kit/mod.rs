@@ -1,10 +1,12 @@
 //! Tests of the test kit, which runs user-defined children in a simulated cluster.
 
 mod calls;
+mod costs;
 mod groups;
 mod moves;
 mod on_demand;
 mod operations;
+mod paced_starts;
 mod paused;
 mod polled_lists;
 mod watchdog;

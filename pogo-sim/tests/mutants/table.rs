@@ -336,4 +336,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         gossip("netsplit"),
         20,
     ),
+    of(
+        "starts have no limit",
+        "a member starts more children at once than `max_starts` allows (R52)",
+        STRICT,
+        30,
+    ),
 ];

@@ -119,6 +119,11 @@ impl Session {
         self.state == SessionState::Live
     }
 
+    /// Returns whether a report can be expected to reach the backend soon.
+    pub(in crate::node) fn can_report(&self) -> bool {
+        self.is_live() && self.health == Health::Healthy
+    }
+
     /// Returns whether the member has joined and the session has not ended.
     pub(in crate::node) fn is_open(&self) -> bool {
         matches!(self.state, SessionState::Reading | SessionState::Live)

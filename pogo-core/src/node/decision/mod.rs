@@ -8,9 +8,10 @@ mod outages;
 mod plan;
 mod settling;
 mod start_blocker;
+mod start_limit;
 mod steps;
 mod survivor;
 #[cfg(test)]
 mod tests;
 
-pub(in crate::node) use self::{move_limit::Moves, settling::Gates};
+pub(in crate::node) use self::{move_limit::Moves, settling::Gates, start_limit::StartLimits};

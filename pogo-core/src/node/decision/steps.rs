@@ -40,9 +40,13 @@ impl Node {
                 self.with_child(&id, |view| state::reconcile(view, may_start));
             }
 
-            let Some(child) = self.children.get(&id) else { continue };
-            let step = plan(&id, child, &self.context());
-            if !self.is_noop(child, &step) {
+            let Some(child) = self.children.get(&id) else {
+                self.start_limits.forget(&id);
+                continue;
+            };
+            let planned = plan(&id, child, &self.context());
+            let step = self.pace(&id, planned);
+            if self.children.get(&id).is_some_and(|child| !self.is_noop(child, &step)) {
                 self.apply(&id, step);
             }
 
@@ -60,7 +64,9 @@ impl Node {
                 return Some(id);
             }
 
-            let has_more = self.admit_queued_move() || self.revisit_delayed_stops();
+            let has_more = self.admit_queued_start()
+                || self.admit_queued_move()
+                || self.revisit_delayed_stops();
             if !has_more {
                 return None;
             }
@@ -132,7 +138,9 @@ impl Node {
     fn try_move(&mut self, id: &ChildId, mv: Move) {
         let has_moved = self.with_child(id, |view| run::try_move(view, mv));
         if !has_moved && let Some(child) = self.children.get(id) {
-            self.execute(id, plan_stay(child, &self.context()));
+            let planned = plan_stay(child, &self.context());
+            let step = self.pace(id, planned);
+            self.execute(id, step);
         }
     }
 

@@ -22,7 +22,7 @@ pub enum StopDelay {
     Backlog,
     /// Other children of its `spread` group are starting or moving.
     Group,
-    /// The new member has not requested the child yet. It has at most `max_moves` children on their way.
+    /// The new member has not requested the child yet. It limits the children on their way, by `max_moves` and `max_starts`.
     MoveLimit,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for StopDelay {
             Self::Backlog => "the state of other children is still being stored",
             Self::Group => "another child of its spread group is starting or moving",
             Self::MoveLimit => {
-                "the new member has not requested it yet, and takes at most `max_moves` children at once"
+                "the new member has not requested it yet, because `max_moves` or `max_starts` limits how many children it takes at once"
             }
         })
     }

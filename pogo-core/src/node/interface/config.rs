@@ -35,6 +35,8 @@ pub struct Config {
     pub restart: RestartPolicy,
     /// The maximum number of concurrent planned moves to this member. A move lasts until the successor is ready (R7).
     pub max_moves: NonZeroU32,
+    /// The kinds that limit how many of their runs are between launch and readiness on this member (R52).
+    pub max_starts: BTreeMap<Kind, NonZeroU32>,
     /// Whether a move to this member waits for [`Output::CheckChild`](crate::node::Output::CheckChild).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub check_moves: bool,
@@ -129,6 +131,7 @@ impl Default for Config {
             min_members: NonZeroU32::MIN,
             restart: RestartPolicy::default(),
             max_moves: NonZeroU32::MIN.saturating_add(255),
+            max_starts: BTreeMap::new(),
             check_moves: false,
             await_requests: false,
             max_load: None,

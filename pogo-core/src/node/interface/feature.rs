@@ -77,6 +77,8 @@ features! {
     GraceChanges => "grace-changes",
     /// The poller of a set applies nothing while a member declares a fixed list for that set.
     YieldingPollers => "yielding-pollers",
+    /// The load bound counts the costs of children.
+    Costs => "costs",
 }
 
 impl Feature {

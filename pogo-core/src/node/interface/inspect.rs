@@ -13,7 +13,8 @@ use super::status_json::StatusJson;
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
-    node::{Feature, StopDelay},
+    node::{Feature, StopDelay, wire::AWAITS_TURN},
+    placement::cost_in,
     shard,
     shell::retire_command,
     spec::{AppStatus, Labels},
@@ -55,8 +56,8 @@ pub struct ChildInfo {
     /// cannot be decoded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
-    /// Why a starting child waits: the backend does not grant its claim (lock), or its checkpoint is missing.
-    /// A child also has a reason while it is paused only for a replacement of its state. For a pending child, this
+    /// Why a starting child waits: the backend does not grant its claim (lock), its checkpoint is missing, or its member
+    /// limits the concurrent starts of its kind. A child also has a reason while it is paused only for a replacement of its state. For a pending child, this
     /// is a more specific reason than that of its status, for example that no voter has its kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
@@ -71,6 +72,16 @@ impl ChildInfo {
             return self.waits_for.clone().or_else(|| Some(why.to_string()));
         }
         self.waits_for.clone()
+    }
+
+    /// Returns whether the child only waits because its member limits the concurrent starts of its kind. That wait ends by itself.
+    pub fn awaits_turn(&self) -> bool {
+        self.waits_for.as_deref() == Some(AWAITS_TURN)
+    }
+
+    /// Returns the [cost](crate::spec::ChildSpec::cost) that the child's spec declares.
+    pub fn cost(&self) -> u16 {
+        cost_in(&self.labels)
     }
 }
 
@@ -474,6 +485,9 @@ pub struct LeavePlan {
     pub moves: Vec<(ChildId, MemberName)>,
     /// The children that no other member can run.
     pub unplaceable: Vec<ChildId>,
+    /// The [costs](crate::spec::ChildSpec::cost) of the children in this plan. Those that cost 1 are omitted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub costs: BTreeMap<ChildId, u16>,
 }
 
 /// The writes of one member that its backend has not acknowledged for a long time.

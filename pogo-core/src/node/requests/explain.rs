@@ -1,14 +1,16 @@
 //! Explains placement, and previews the effect of a member leaving.
 
+use std::collections::BTreeMap;
+
 use super::listing::Inspect;
 use crate::{
-    id::{BootId, ChildId, MemberName},
+    id::{BootId, ChildId, Kind, MemberName},
     membership::{Durability, MemberStatus},
     node::{
         Exclusion, Explanation, LeavePlan, Node, StopDelay, child::Child, cluster::Member,
         disruption::Condition, wire::ReportPhase,
     },
-    placement::{ChildKey, owner, ranked},
+    placement::{ChildKey, cost_in, owner, ranked},
     spec::{ChildSpec, Exclusivity},
     time::WallTime,
 };
@@ -31,6 +33,18 @@ impl Inspect<'_> {
     /// that name.
     pub fn plan_leave(&self, member: &MemberName) -> Option<LeavePlan> {
         self.node().plan_leave(member)
+    }
+
+    /// Returns the sum of the costs of the children on this member.
+    pub fn local_cost(&self) -> u64 {
+        let instances = self.node().children.local().filter_map(|(_, child)| child.local());
+        let held = instances.filter(|local| local.is_instance());
+        held.map(|local| u64::from(cost_in(&local.spec().labels))).sum()
+    }
+
+    /// Returns how many children wait for their turn to start on this member, for each kind with a limit (R52).
+    pub fn waiting_starts(&self) -> BTreeMap<Kind, u64> {
+        self.node().start_limits.waiting()
     }
 
     /// Returns how many specs would be lost if this member left. All are lost if it is the last
@@ -137,17 +151,25 @@ impl Node {
 
     fn plan_leave(&self, name: &MemberName) -> Option<LeavePlan> {
         let boot = self.members.by_name(name)?.info.id.boot;
-        let mut plan =
-            LeavePlan { member: name.clone(), moves: Vec::new(), unplaceable: Vec::new() };
+        let mut plan = LeavePlan {
+            member: name.clone(),
+            moves: Vec::new(),
+            unplaceable: Vec::new(),
+            costs: BTreeMap::new(),
+        };
         let balanced = self.balance().preview_drain(boot);
         for id in self.children.owned_by(boot) {
+            let Some(child) = self.children.get(&id).filter(|it| it.suspension().is_none()) else {
+                continue;
+            };
+            let cost = child.live_spec().map(|(spec, _)| cost_in(&spec.labels));
+            plan.costs.extend(cost.filter(|cost| *cost > 1).map(|cost| (id.clone(), cost)));
+
             if let Some(next) = balanced.get(&id).and_then(|next| self.members.name(*next)) {
                 plan.moves.push((id, next.clone()));
                 continue;
             }
-            let Some(child) = self.children.get(&id).filter(|it| it.suspension().is_none()) else {
-                continue;
-            };
+
             let others: Vec<_> = child
                 .pool
                 .into_iter()

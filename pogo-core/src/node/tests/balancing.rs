@@ -164,3 +164,28 @@ fn spec_that_contradicts_its_group_is_rejected_unless_the_whole_group_changes() 
         solo.start(rule(spec("z"), "new")).unwrap();
     }
 }
+
+#[test]
+fn costs_count_unless_a_member_that_can_hold_children_is_outdated() {
+    let mut solo = bounded();
+    solo.start(spec("heavy").cost(9)).unwrap();
+    let join_outdated = |solo: &mut TestNode, name: &str, weight: u16| {
+        solo.join_with_weight(name, weight);
+        let mut record = solo.node.own_metadata();
+        record.features.remove(Feature::Costs.name());
+        solo.owned(name, &OwnedKey::Metadata, Some(wire::to_json(&record).unwrap()));
+    };
+
+    join_outdated(&mut solo, "client", 0);
+    assert!(solo.placement_reasons("heavy").contains("a has a load of 9,"));
+
+    join_outdated(&mut solo, "old", 1);
+    let reasons = solo.placement_reasons("heavy");
+    assert!(
+        reasons.contains("a has a load of 1,") && reasons.ends_with("upgraded: old"),
+        "{reasons}"
+    );
+
+    solo.down("old", DownReason::Left);
+    assert!(solo.placement_reasons("heavy").contains("a has a load of 9,"));
+}

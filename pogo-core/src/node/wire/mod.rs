@@ -252,6 +252,9 @@ pub(super) struct More {
     pub(super) successive_failures: u32,
 }
 
+/// The reason in the report of a child that waits for its turn to start (R52). Members compare it, so it must not change.
+pub(super) const AWAITS_TURN: &str = "it waits for its turn, because its member limits the concurrent starts of its kind (`max_starts`)";
+
 /// After this many recent or successive failures, a child no longer holds up its group (R30).
 pub(super) const REPEATED_FAILURE: u32 = 2;
 

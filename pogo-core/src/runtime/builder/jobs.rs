@@ -203,6 +203,8 @@ impl<B: Backends> Builder<B> {
             }
         }
 
+        self.apply_row_costs()?;
+
         for poller in mem::take(&mut self.pollers).into_iter().map(Arc::new) {
             if let Some(spec) = poller.placeholder() {
                 spec.validate().and_then(|()| spec.fits(self.config.exclusivity)).map_err(

@@ -4,6 +4,7 @@
 
 mod isolation;
 mod jobs;
+mod load;
 mod non_voters;
 
 use std::{
@@ -42,6 +43,7 @@ use crate::{
         messages::command::Command,
         operations::{
             polled_list::{Configure, Poller},
+            row_cost::RowCost,
             shards,
         },
         primitives::clock::SystemClock,
@@ -58,6 +60,7 @@ use crate::{
 /// | Run a function once for each element of a list | [`tasks`](Self::tasks) for a fixed list, [`tasks_from`](Self::tasks_from) for a query |
 /// | Give such functions their own settings | [`configure`](Self::configure) |
 /// | End the tasks that a function spawns through tokio | [`isolate`](Self::isolate) |
+/// | Place workers by their size, and pace their starts | [`cost_of`](Self::cost_of), [`max_starts`](Self::max_starts) |
 /// | Register the code of a kind | [`kind`](Self::kind) for a type, [`kind_fn`](Self::kind_fn) for a function |
 /// | Run a fixed list of specs | [`declare`](Self::declare) |
 /// | Prevent duplicates during a partition | [`exclusivity`](Self::exclusivity) |
@@ -98,6 +101,10 @@ pub struct Builder<B> {
     settings: Vec<(String, Configure)>,
     /// The argument of each call of `isolate`.
     isolated: Vec<String>,
+    /// The arguments of `cost_of`, by kind.
+    row_costs: BTreeMap<String, RowCost>,
+    /// The arguments of `max_starts`, by kind.
+    start_limits: BTreeMap<String, u32>,
     /// The first error of `tasks` or another job, which `start` returns.
     invalid_task: Option<StartError>,
     config: Config,
@@ -287,7 +294,7 @@ impl<B: Backends> Builder<B> {
     }
 
     /// Registers a child kind implemented by a closure. Its children become ready when first
-    /// polled.
+    /// polled, unless the kind has [`max_starts`](Self::max_starts).
     pub fn kind_fn<A, S, F, Fut>(mut self, kind: impl Into<String>, code: F) -> Self
     where
         F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
@@ -431,7 +438,8 @@ impl<B: Backends> Builder<B> {
 
 /// # Balance and move children
 impl<B: Backends> Builder<B> {
-    /// Limits every member to `factor` times its weighted share of the children, rounded up.
+    /// Limits every member to `factor` times its weighted share of the load, rounded up. The load is the sum of the
+    /// children's [costs](ChildSpec::cost), which default to 1.
     /// `factor` is from 1 to 100; 1.0 gives the most even load, and 1.25 causes fewer moves.
     ///
     /// With a bound, a running child moves only to restore the balance. By default there is no
@@ -568,6 +576,8 @@ impl<B: Backends> Builder<B> {
             polled_modes: Vec::new(),
             settings: Vec::new(),
             isolated: Vec::new(),
+            row_costs: BTreeMap::new(),
+            start_limits: BTreeMap::new(),
             invalid_task: None,
             min_members: config.min_members.get(),
             max_moves: config.max_moves.get(),
@@ -587,6 +597,7 @@ impl<B: Backends> Builder<B> {
         let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
         self = self.complete_jobs()?;
         self.check_settings()?;
+        self.apply_start_limits()?;
         let kinds = self.checked_kinds()?;
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;

@@ -55,6 +55,11 @@ pub(in crate::runtime) trait Runnable: Send + Sync {
         Ok(())
     }
 
+    /// Returns a copy whose runs must call `ready` themselves, or `None` if they already must.
+    fn without_automatic_readiness(&self) -> Option<Arc<dyn Runnable>> {
+        None
+    }
+
     /// Creates the future for one run. The outer `Err` means that the run could not be started.
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>>;
 }
@@ -201,6 +206,8 @@ impl<C: Child> Runnable for Typed<C> {
 /// Adapts a closure to [`Runnable`].
 pub(in crate::runtime) struct Closure<F, A, S> {
     code: Arc<F>,
+    /// Whether a run becomes ready without a call of `ready`.
+    is_ready_when_polled: bool,
     types: PhantomData<fn(A, S)>,
 }
 
@@ -212,7 +219,7 @@ where
     S: 'static,
 {
     pub(in crate::runtime) fn erase(code: F) -> Arc<dyn Runnable> {
-        Arc::new(Self { code: Arc::new(code), types: PhantomData })
+        Arc::new(Self { code: Arc::new(code), is_ready_when_polled: true, types: PhantomData })
     }
 }
 
@@ -231,16 +238,21 @@ where
         None
     }
 
+    fn without_automatic_readiness(&self) -> Option<Arc<dyn Runnable>> {
+        let code = Arc::clone(&self.code);
+        Some(Arc::new(Self { code, is_ready_when_polled: false, types: PhantomData }))
+    }
+
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {
         let code = Arc::clone(&self.code);
+        let mut becomes_ready = self.is_ready_when_polled;
         Box::pin(async move {
             let args = decode::<A>(&run.start.spec.args)?;
             let mut future = pin!(code(args, ChildContext::new(Arc::clone(&run))));
-            let mut polled = false;
             let end = poll_fn(|task| {
                 let poll = future.as_mut().poll(task);
                 // A closure child is ready after its first poll (R10), unless it already finished.
-                if poll.is_pending() && !std::mem::replace(&mut polled, true) {
+                if poll.is_pending() && std::mem::take(&mut becomes_ready) {
                     run.ready(None);
                 }
                 poll

@@ -3,6 +3,7 @@
 pub mod sharding;
 
 use std::{
+    collections::BTreeMap,
     fmt::Display,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -69,6 +70,14 @@ where
     Rows: Future<Output = Result<Vec<T>, ChildError>> + Send + 'static,
 {
     Arc::new(Poller::new(Kind::new(kind)?, interval, load)).run(cx).await
+}
+
+/// Returns the load of each member, or nothing if there is no load bound.
+///
+/// # Errors
+/// Fails if the member has stopped.
+pub async fn member_loads(member: &Supervisor<()>) -> Result<BTreeMap<MemberName, usize>, Stopped> {
+    member.read(|node| node.member_loads()).await
 }
 
 /// Returns a reference whose calls have the types of `P`, and still need a child of the kind `C`. All entities thus share

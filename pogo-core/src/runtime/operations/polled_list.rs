@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{TryFuture, TryFutureExt as _, future::BoxFuture};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     apply::{self, ApplyError, ApplyOptions, Caller},
     list_sources::{Source, source},
+    row_cost::{RowCost, RowType, keep_similar_costs},
 };
 use crate::{
     LOG,
@@ -25,6 +26,7 @@ use crate::{
         Declaration, Inspect,
         features::sets::{Action, Manifest},
     },
+    placement::cost_in,
     runtime::{
         child::{
             context::ChildContext,
@@ -51,11 +53,16 @@ pub(in crate::runtime) fn poller_name(kind: &str) -> String {
 /// Changes the settings of a spec.
 pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
 
-type Query = Box<dyn Fn() -> BoxFuture<'static, Result<Vec<Row>, ChildError>> + Send + Sync>;
+type Query =
+    Box<dyn Fn(Option<RowCost>) -> BoxFuture<'static, Result<Vec<Row>, ChildError>> + Send + Sync>;
+
+/// An element of the list that a query returns. Under this name it is known to be `'static`, which callers do not have to state.
+type Element<Fut> = <<Fut as TryFuture>::Ok as IntoIterator>::Item;
 
 struct Row {
     key: String,
     args: Result<Args, SpecError>,
+    cost: Option<u16>,
 }
 
 /// The children that a query asks for.
@@ -90,30 +97,46 @@ pub(in crate::runtime) struct Poller {
     pub(in crate::runtime) settings: Vec<Configure>,
     interval: Duration,
     query: Query,
+    row_type: RowType,
+    cost: Option<RowCost>,
 }
 
 impl Poller {
-    pub(in crate::runtime) fn new<T, E, Fut>(
+    pub(in crate::runtime) fn new<Fut>(
         kind: Kind,
         interval: Duration,
         load: impl Fn() -> Fut + Send + Sync + 'static,
     ) -> Self
     where
-        Fut: Future<Output = Result<Vec<T>, E>> + Send + 'static,
-        T: Display + Serialize,
-        E: Into<ChildError>,
+        Fut: TryFuture<Ok: IntoIterator, Error: Into<ChildError>> + Send + 'static,
+        Element<Fut>: Display + Serialize,
     {
-        let query: Query = Box::new(move || {
-            let loading = load();
+        let query: Query = Box::new(move |cost| {
+            let loading = load().map_err(Into::<ChildError>::into);
             Box::pin(async move {
-                let elements = loading.await.map_err(Into::into)?;
-                Ok(elements
-                    .iter()
-                    .map(|it| Row { key: it.to_string(), args: Args::new(it) })
-                    .collect())
+                let elements = loading.await?;
+                let to_row = |element: Element<Fut>| Row {
+                    key: element.to_string(),
+                    args: Args::new(&element),
+                    cost: cost.as_ref().and_then(|cost| cost.of(&element)),
+                };
+                Ok(elements.into_iter().map(to_row).collect())
             })
         });
-        Self { kind, settings: Vec::new(), interval, query }
+
+        let row_type = RowType::of::<Element<Fut>>();
+        Self { kind, settings: Vec::new(), interval, query, row_type, cost: None }
+    }
+
+    /// Fails with a description if `cost` takes another type of row.
+    pub(in crate::runtime) fn set_cost(&mut self, cost: RowCost) -> Result<(), String> {
+        cost.check(self.row_type)?;
+        self.cost = Some(cost);
+        Ok(())
+    }
+
+    pub(in crate::runtime) fn has_costs(&self) -> bool {
+        self.cost.is_some() || self.placeholder().is_some_and(|spec| cost_in(&spec.labels) > 1)
     }
 
     /// Polls until the child is asked to stop. Its successor completes an interrupted change.
@@ -170,7 +193,10 @@ impl Poller {
         let name = set.clone();
         let stored = member.read(move |node| node.manifest(&name)).await?;
         let List { specs, keep, invalid } = self.list_of(self.load().await?, member);
-        let specs = member.read(move |node| node.with_default_mode(specs)).await?;
+        let mut specs = member.read(move |node| node.with_default_mode(specs)).await?;
+        if self.cost.is_some() {
+            specs = member.read(move |node| keep_similar_costs(node, specs)).await?;
+        }
 
         // This check follows the query, which may take long. A canary also shows in this way whether its query works.
         let name = set.clone();
@@ -218,7 +244,7 @@ impl Poller {
 
     async fn load(&self) -> Result<Vec<Row>, PollError> {
         let limit = self.interval.max(QUERY_TIMEOUT);
-        let rows = timeout(limit, (self.query)())
+        let rows = timeout(limit, (self.query)(self.cost.clone()))
             .await
             .map_err(|_elapsed| PollError::Query(format!("no result within {limit:?}")))?
             .map_err(|error| PollError::Query(error_text(&*error)))?;
@@ -232,18 +258,18 @@ impl Poller {
     /// Converts rows to specs. An invalid row affects no other row.
     fn list_of(&self, rows: Vec<Row>, member: &Supervisor<()>) -> List {
         let mut by_key = BTreeMap::new();
-        for Row { key, args } in rows {
+        for Row { key, args, cost } in rows {
             let args = args.map_err(|it| it.to_string());
-            let first = by_key.entry(key).or_insert_with(|| args.clone());
+            let (first, _) = by_key.entry(key).or_insert_with(|| (args.clone(), cost));
             if *first != args {
                 *first = Err("a different row has the same key".to_owned());
             }
         }
 
         let mut list = List::default();
-        for (key, args) in by_key {
+        for (key, (args, cost)) in by_key {
             let id = ChildId::new(format!("{}/{key}", self.kind)).map_err(|it| it.to_string());
-            match id.clone().and_then(|id| self.spec_of(id, args?, member)) {
+            match id.clone().and_then(|id| self.spec_of(id, args?, cost, member)) {
                 Ok(spec) => list.specs.push(spec),
                 Err(reason) => {
                     list.keep.extend(id);
@@ -260,9 +286,14 @@ impl Poller {
         &self,
         id: ChildId,
         args: Args,
+        cost: Option<u16>,
         member: &Supervisor<()>,
     ) -> Result<ChildSpec, String> {
-        let spec = self.configured(id, args);
+        let mut spec = self.configured(id, args);
+        if let Some(cost) = cost {
+            spec = spec.cost(cost);
+        }
+
         member.check(&spec).map_err(|it| it.to_string())?;
         Ok(spec)
     }

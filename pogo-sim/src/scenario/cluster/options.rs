@@ -20,6 +20,8 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
     };
     let millis = |what: &str, choices: &[u64]| Duration::from_millis(pick(what, choices));
     let small = |what: &str, choices: &[u64]| u32::try_from(pick(what, choices)).unwrap_or(0);
+    let max_load = small("load", &[0, 0, 0, 0, 1_000, 1_250]).try_into().ok();
+
     let mut options = Options {
         backend: shape.backend,
         mode: shape.mode,
@@ -31,8 +33,10 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         request_timeout: millis("request", &[1_000, 5_000, 20_000]),
         sync_interval: millis("sync", &[500, 5_000, 30_000]),
         max_moves: count(pick("moves", &[1, 4, 256])),
-        max_load: small("load", &[0, 0, 0, 0, 1_000, 1_250]).try_into().ok(),
+        max_load,
         rebalance_delay: millis("rebalance", &[0, 5_000]),
+        costs: max_load.is_some() && draws.chance("cluster option", "costs", 0, 500),
+        max_starts: NonZeroU32::new(small("starts", &[0, 0, 0, 0, 0, 0, 1, 4])),
         groups: draws.chance("cluster option", "groups", 0, 300),
         singletons: draws.chance("cluster option", "singletons", 0, 500),
         failover_delay: millis("failover", &[0, 0, 0, 3_000]),
@@ -63,19 +67,25 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         options.delay = millis("delay", &[0, 1, 5, 20, 100]);
         options.lost_replies = small("lost replies", &[0, 0, 20, 100]);
         if shape.backend == BackendKind::Store {
-            // A confirmed renewal takes two round trips. A shorter TTL would stop strict children
-            // even without faults.
-            options.lease_ttl = options.lease_ttl.max(30 * options.latency);
-            options.detection = options.lease_ttl + Duration::from_secs(1);
-            // As the manual advises, `failover` covers 25 round trips.
-            options.failover = draw_failover(draws);
-            options.failover.retain(|time| time.is_zero() || *time >= 25 * options.latency);
-            if draws.chance("cluster option", "best effort", 0, 250) {
-                options.strength = Strength::BestEffort;
-            }
+            set_store_options(&mut options, draws);
         }
     }
-    Options { settle: settle(&options), check_moves: true, ..options }
+    Options { settle: settle(&options, shape), check_moves: true, ..options }
+}
+
+/// Fits the times to the store's latency, and picks its strength.
+fn set_store_options(options: &mut Options, draws: Draws) {
+    // A confirmed renewal takes two round trips. A shorter TTL would stop strict children even without faults.
+    options.lease_ttl = options.lease_ttl.max(30 * options.latency);
+    options.detection = options.lease_ttl + Duration::from_secs(1);
+
+    // As the manual advises, `failover` covers 25 round trips.
+    options.failover = draw_failover(draws);
+    options.failover.retain(|time| time.is_zero() || *time >= 25 * options.latency);
+
+    if draws.chance("cluster option", "best effort", 0, 250) {
+        options.strength = Strength::BestEffort;
+    }
 }
 
 /// Sets the preset with the number `choice`, and picks the values of `failover`. Returns the fastest timing of any process.
@@ -106,14 +116,19 @@ fn draw_failover(draws: Draws) -> Vec<Duration> {
 }
 
 /// Returns a convergence deadline that allows for several rounds of every timeout.
-fn settle(options: &Options) -> Duration {
+fn settle(options: &Options, shape: Shape) -> Duration {
     let round = options.sync_interval
         + options.detection
         + options.lease_ttl
         + options.start_timeout
         + options.handover_timeout
         + options.failover_delay;
-    Duration::from_secs(60) + 4 * round
+
+    // Each child may hang during its start, and so hold a place until its timeout.
+    let children = u32::try_from(shape.children).unwrap_or(u32::MAX);
+    let turns = options.max_starts.map_or(0, |limit| children.div_ceil(limit.get()));
+
+    Duration::from_secs(60) + 4 * round + options.start_timeout * turns
 }
 
 /// Returns the size of the smallest majority.

@@ -6,7 +6,7 @@ use pogo::ChildContext;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    database::{Database, Result},
+    database::{Database, Result, Tenant},
     files::Files,
 };
 
@@ -22,7 +22,7 @@ impl Database for Renamed {
     type State = Progress;
     type Subscription = (ChildContext<Progress>, File);
 
-    async fn tenants(self) -> Result<Vec<String>> {
+    async fn tenants(self) -> Result<Vec<Tenant>> {
         self.0.tenants().await
     }
 

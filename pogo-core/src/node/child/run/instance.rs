@@ -11,7 +11,7 @@ use crate::{
             state::{InstanceState, STATE_IS_MISSING},
             stop::RunHold,
         },
-        wire::{More, Offer, Report, ReportPhase},
+        wire::{AWAITS_TURN, More, Offer, Report, ReportPhase},
     },
     record::Version,
     spec::{AppStatus, ChildSpec, Restart, Shutdown},
@@ -31,6 +31,8 @@ pub(in crate::node) struct Local {
     pub(super) is_on_probation: bool,
     /// Whether an on-demand child has failed to start, so that it becomes idle when its backoff ends (R11).
     pub(super) awaits_caller: bool,
+    /// Whether the latest run has become ready.
+    pub(super) was_ready: bool,
     /// Optional report fields, allocated on first use.
     extras: Option<Box<ReportExtras>>,
     /// The part of the `state` machine that belongs to this instance.
@@ -56,6 +58,8 @@ pub(in crate::node) struct ReportExtras {
     pub(in crate::node) failure: Option<String>,
     /// The backend error that keeps a starting child from getting its claim.
     pub(in crate::node) waits_for: Option<String>,
+    /// Whether the start waits because of the limit of its kind (R52).
+    pub(in crate::node) awaits_turn: bool,
     /// The member to which a balanced child should move (R21).
     pub(in crate::node) offer: Option<Offer>,
     /// The grace period with which the latest run started, if it has adopted another since.
@@ -135,6 +139,7 @@ impl Local {
             hold: RunHold::default(),
             is_on_probation: false,
             awaits_caller: false,
+            was_ready: false,
             extras: None,
             state: InstanceState::default(),
             beside: None,
@@ -215,6 +220,11 @@ impl Local {
         self.phase.retries_at().is_some() || (is_retry && !self.failures.is_clear())
     }
 
+    /// Returns whether the latest run was launched and has not become ready.
+    pub(in crate::node) const fn has_unfinished_start(&self) -> bool {
+        self.attempt > 0 && !self.was_ready
+    }
+
     /// Returns why the run is stopping, if it is.
     pub(in crate::node) const fn stop_cause(&self) -> Option<StopCause> {
         if let Phase::Stopping { cause, .. } = self.phase { Some(cause) } else { None }
@@ -227,6 +237,7 @@ impl Local {
             unhealthy: None,
             failure: None,
             waits_for: None,
+            awaits_turn: false,
             offer: None,
             first_shutdown: None,
         };
@@ -279,23 +290,13 @@ impl Local {
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
-        let ReportExtras {
-            endpoint,
-            finding,
-            unhealthy,
-            failure,
-            waits_for,
-            offer,
-            first_shutdown: _,
-        } = self.extras();
+        let ReportExtras { endpoint, finding, unhealthy, failure, offer, .. } = self.extras();
 
         let unhealthy =
             self.state.store_error().or(unhealthy.as_ref()).filter(|_| self.is_active()).cloned();
         let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
-            waits_for
-                .clone()
-                .or_else(|| self.state.awaits_operator().then(|| STATE_IS_MISSING.to_owned()))
+            self.wait_reason()
         } else if is_charged {
             Some(self.failures.last())
         } else {
@@ -322,6 +323,15 @@ impl Local {
             endpoint: endpoint.clone(),
             more: (more != More::default()).then(|| Box::new(more)),
         }
+    }
+
+    /// Returns why a start does not proceed. Peers attribute no crash to a child that has such a reason (R11).
+    fn wait_reason(&self) -> Option<String> {
+        let ReportExtras { waits_for: claim_error, awaits_turn, .. } = self.extras();
+        let missing_state = self.state.awaits_operator().then_some(STATE_IS_MISSING);
+        let turn = awaits_turn.then_some(AWAITS_TURN);
+
+        claim_error.as_deref().or(missing_state).or(turn).map(str::to_owned)
     }
 
     /// Returns whether the first attempt is still being prepared and another member could make it

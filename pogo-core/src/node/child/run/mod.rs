@@ -43,8 +43,8 @@ pub(in crate::node) use self::{
     phase::{AfterExport, Needs, Phase, StopCause},
     removal::{DropReason, cancel_decided_start, remove},
     starts::{
-        adopt_desired_version, launch, on_crashes_stored, on_marker_conflict, on_marker_stored,
-        on_report_published, prepare,
+        adopt_desired_version, await_turn, launch, on_crashes_stored, on_marker_conflict,
+        on_marker_stored, on_report_published, prepare, take_turn,
     },
     status::{
         clear_failures, extend_start, on_alarm_failed, on_app_status, on_health, on_ready,

@@ -12,7 +12,6 @@ use super::{
 use crate::{
     history::History,
     id::BootId,
-    membership::Health,
     mutant::is_mutated,
     node::{
         Event, Output, StartChild,
@@ -96,7 +95,7 @@ pub(super) fn prepare_again(view: &mut ChildView<'_>) {
         spent: child.is_temporary()
             && child.desired().is_some_and(|desired| desired.spent_by().is_none()),
         // A retry can crash the member too, so report it first. During an outage, restart without waiting.
-        report: session.is_live() && session.health == Health::Healthy,
+        report: session.can_report(),
         claim: lacks_claim(view),
         state: child.must_read_again()
             || child.may_have_unread_state(session)
@@ -211,6 +210,27 @@ pub(in crate::node) fn on_report_published(view: &mut ChildView<'_>) {
     }
 }
 
+/// Publishes that the start waits for its turn. Peers then attribute no crash of this member to the child (R11, R52).
+pub(in crate::node) fn await_turn(view: &mut ChildView<'_>) {
+    let Some(local) = view.child.local_mut() else { return };
+    local.extras_mut().awaits_turn = true;
+
+    view.note("waiting for its turn to start");
+    view.push(Effect::Changed);
+    view.push(Effect::ReportChanged);
+}
+
+/// Ends that wait. The run is launched once peers can know of it, so that they attribute a crash to this start (R11).
+pub(in crate::node) fn take_turn(view: &mut ChildView<'_>) {
+    let Some(local) = view.child.local_mut() else { return };
+    local.extras_mut().awaits_turn = false;
+
+    let can_report = view.member.session.can_report();
+    view.child.change_needs(|needs| needs.report |= can_report);
+    view.push(Effect::Changed);
+    view.push(Effect::ReportChanged);
+}
+
 /// Starts the run of a prepared instance.
 pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     if state::inherit_completion(view) {
@@ -225,6 +245,7 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     let Some(local) = view.child.local_mut() else { return };
     let run = view.generators.next_run();
     local.attempt = local.attempt.saturating_add(1);
+    local.was_ready = false;
     local.forget_previous_run();
     local.phase = Phase::Starting { run, since: view.member.now.mono };
     let attempt = local.attempt;

@@ -20,6 +20,7 @@ pub(in crate::node) fn on_ready(view: &mut ChildView<'_>, run: RunId, endpoint: 
     if matches!(local.phase, Phase::Starting { .. }) {
         local.set_endpoint(endpoint);
         local.failures.on_ready();
+        local.was_ready = true;
         view.child.has_run = true;
         set_phase(view, Phase::Running { run, since: view.member.now.mono }, "ready");
         state::consume(view);

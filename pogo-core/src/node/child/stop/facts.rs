@@ -7,7 +7,7 @@ use crate::{
         Feature,
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
-        wire::{REPEATED_FAILURE, Report, ReportPhase},
+        wire::{AWAITS_TURN, REPEATED_FAILURE, Report, ReportPhase},
     },
     spec::Handover,
 };
@@ -112,7 +112,8 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
 
 /// Returns whether the child is unlikely to become ready soon, and so no longer delays its group.
 fn is_broken(report: &Report) -> bool {
-    let is_blocked = report.phase == ReportPhase::Starting && !report.may_be_starting();
+    let is_blocked = report.phase == ReportPhase::Starting
+        && report.failure().is_some_and(|reason| reason != AWAITS_TURN);
     // A failure that is specific to its member is not counted in the report (R11).
     let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
     is_blocked

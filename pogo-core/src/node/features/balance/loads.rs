@@ -1,6 +1,7 @@
-//! The location of every balanced child, and the resulting counts per member and group.
+//! The location of every balanced child, the resulting load of each member, and the counts of each group.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -46,13 +47,15 @@ pub(super) struct Entry {
     pub(super) location: Option<BootId>,
     pub(super) attachment: Attachment,
     pub(super) group: Option<Arc<GroupKey>>,
+    /// What the child adds to the load of its location.
+    pub(super) cost: u16,
     /// Whether rebalancing must leave the child where it is.
     pub(super) is_pinned: bool,
     /// Whether this member has forwarded the child since a holder was last able to start it.
     pub(super) was_forwarded: bool,
 }
 
-/// A number of children per member.
+/// A number of children, or the sum of their costs, per member.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts(BTreeMap<BootId, usize>);
 
@@ -66,14 +69,15 @@ impl Counts {
         self.0.iter().map(|(member, count)| (*member, *count))
     }
 
-    fn transfer(&mut self, from: Option<BootId>, to: Option<BootId>) {
+    fn transfer(&mut self, amount: u16, from: Option<BootId>, to: Option<BootId>) {
         if let Some(to) = to {
-            *self.0.entry(to).or_default() += 1;
+            *self.0.entry(to).or_default() += usize::from(amount);
         }
+
         let Some(from) = from else { return };
-        match self.on(from) {
-            0 | 1 => self.0.remove(&from),
-            count => self.0.insert(from, count - 1),
+        match self.on(from).saturating_sub(amount.into()) {
+            0 => self.0.remove(&from),
+            rest => self.0.insert(from, rest),
         };
     }
 }
@@ -89,7 +93,10 @@ pub(super) struct Group {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Loads {
     entries: FxHashMap<ChildId, Entry>,
-    counts: Counts,
+    /// The load of each member.
+    costs: Counts,
+    /// The number of children whose cost is above 1.
+    costly: usize,
     groups: BTreeMap<Arc<GroupKey>, Group>,
     /// The groups that the next rebalancing pass must check.
     changed_groups: BTreeSet<Arc<GroupKey>>,
@@ -115,8 +122,26 @@ impl Loads {
         self.entries.iter()
     }
 
-    pub(super) const fn counts(&self) -> &Counts {
-        &self.counts
+    pub(super) const fn costs(&self) -> &Counts {
+        &self.costs
+    }
+
+    /// Returns whether any child has a cost above 1.
+    pub(super) const fn has_costs(&self) -> bool {
+        self.costly > 0
+    }
+
+    pub(super) fn cost(&self, id: &ChildId) -> usize {
+        self.get(id).map_or(1, |entry| entry.cost.into())
+    }
+
+    pub(super) fn total_cost<'a>(&self, ids: impl IntoIterator<Item = &'a ChildId>) -> usize {
+        ids.into_iter().map(|id| self.cost(id)).sum()
+    }
+
+    /// Sorts children by descending cost, and keeps the order of equal ones. The cheap children can then fill the gaps.
+    pub(super) fn sort_heaviest_first(&self, ids: &mut [ChildId]) {
+        ids.sort_by_cached_key(|id| Reverse(self.cost(id)));
     }
 
     pub(super) fn location(&self, id: &ChildId) -> Option<BootId> {
@@ -165,12 +190,13 @@ impl Loads {
 
     pub(super) fn insert(&mut self, id: &ChildId, entry: Entry) {
         self.remove(id);
-        self.counts.transfer(None, entry.location);
+        self.costs.transfer(entry.cost, None, entry.location);
+        self.costly += usize::from(entry.cost > 1);
         self.unheld += usize::from(entry.attachment != Attachment::Held);
         if let Some(key) = &entry.group {
             let group = self.groups.entry(Arc::clone(key)).or_default();
             group.children.insert(id.clone());
-            group.counts.transfer(None, entry.location);
+            group.counts.transfer(1, None, entry.location);
             self.changed_groups.insert(Arc::clone(key));
         }
         self.entries.insert(id.clone(), entry);
@@ -178,12 +204,13 @@ impl Loads {
 
     pub(super) fn remove(&mut self, id: &ChildId) {
         let Some(entry) = self.entries.remove(id) else { return };
-        self.counts.transfer(entry.location, None);
+        self.costs.transfer(entry.cost, entry.location, None);
+        self.costly -= usize::from(entry.cost > 1);
         self.unheld -= usize::from(entry.attachment != Attachment::Held);
         let Some(key) = entry.group else { return };
         if let Some(group) = self.groups.get_mut(&key) {
             group.children.remove(id);
-            group.counts.transfer(entry.location, None);
+            group.counts.transfer(1, entry.location, None);
             if group.children.is_empty() {
                 self.groups.remove(&key);
             }
@@ -195,9 +222,9 @@ impl Loads {
     pub(super) fn relocate(&mut self, id: &ChildId, to: Option<BootId>) -> Option<BootId> {
         let entry = self.entries.get_mut(id)?;
         let from = std::mem::replace(&mut entry.location, to);
-        self.counts.transfer(from, to);
+        self.costs.transfer(entry.cost, from, to);
         if let Some(group) = entry.group.as_ref().and_then(|key| self.groups.get_mut(key)) {
-            group.counts.transfer(from, to);
+            group.counts.transfer(1, from, to);
         }
         from
     }

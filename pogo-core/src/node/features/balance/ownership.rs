@@ -1,5 +1,7 @@
 //! Derives the owner and location of a balanced child from its reports.
 
+use std::cmp::Reverse;
+
 use super::{
     Balance, Balancer, Cluster,
     loads::{Attachment, Entry, GroupKey},
@@ -83,12 +85,15 @@ impl Balancer {
         false
     }
 
-    /// Returns the newly balanced children in the order in which they were written. A backend may
-    /// reorder a batch, and members would then choose differently.
+    /// Returns the newly balanced children, heaviest first, and otherwise in the order in which they were written.
+    /// A backend may reorder a batch, and members would then choose differently.
     pub(in crate::node) fn take_arrivals(&mut self, cluster: Cluster<'_>) -> Vec<ChildId> {
         let mut arrivals = std::mem::take(&mut self.arrivals);
-        arrivals
-            .sort_by_cached_key(|id| Some((cluster.children.get(id)?.live_spec()?.1, id.clone())));
+        arrivals.sort_by_cached_key(|id| {
+            let child = cluster.children.get(id)?;
+            let (_, version) = child.live_spec()?;
+            Some((Reverse(self.policy.cost(child)), version, id.clone()))
+        });
         arrivals
     }
 
@@ -177,6 +182,7 @@ impl Balance<'_> {
             location,
             attachment,
             group,
+            cost: planner.policy.cost(child),
             is_pinned: child.is_temporary() || is_stuck || is_kept,
             was_forwarded: known.is_some_and(|it| it.was_forwarded)
                 && (attachment != Attachment::Held || self.lacks_claim(child)),

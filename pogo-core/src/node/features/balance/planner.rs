@@ -20,21 +20,21 @@ pub(super) struct Planner<'a> {
     pub(super) policy: &'a Policy,
 }
 
-/// Each member's load limits for one total number of children.
+/// Each member's load limits for one total load.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits<'a> {
     policy: &'a Policy,
-    children: usize,
+    total_load: usize,
     total_weight: u64,
 }
 
 impl<'a> Limits<'a> {
-    /// Computes the limits for the children in `loads` and `extra` more.
+    /// Computes the limits for the children in `loads`, and for an `extra` cost.
     pub(super) fn new(policy: &'a Policy, loads: &Loads, extra: usize) -> Self {
-        let shared = loads.counts().iter().filter(|(member, _)| !policy.cordoned.contains(member));
-        let children = shared.map(|(_, count)| count).sum::<usize>() + extra;
+        let shared = loads.costs().iter().filter(|(member, _)| !policy.cordoned.contains(member));
+        let total_load = shared.map(|(_, load)| load).sum::<usize>() + extra;
         let total_weight = policy.weights.values().copied().map(u64::from).sum();
-        Self { policy, children, total_weight }
+        Self { policy, total_load, total_weight }
     }
 
     fn weight(self, member: BootId) -> u16 {
@@ -43,18 +43,19 @@ impl<'a> Limits<'a> {
 
     pub(super) fn upper(self, member: BootId) -> usize {
         let Some(bound) = self.policy.max_load else { return usize::MAX };
-        bound.upper_limit(self.children, self.weight(member), self.total_weight)
+        bound.upper_limit(self.total_load, self.weight(member), self.total_weight)
     }
 
     pub(super) fn lower(self, member: BootId) -> usize {
         let Some(bound) = self.policy.max_load else { return 0 };
-        bound.lower_limit(self.children, self.weight(member), self.total_weight)
+        bound.lower_limit(self.total_load, self.weight(member), self.total_weight)
     }
 
     /// Returns (load - 1) / weight in fixed point. By this measure, every member above its upper
     /// limit is fuller than every member within it, whatever their weights.
     pub(super) fn fullness(self, member: BootId, load: usize) -> u64 {
-        ((load.saturating_sub(1) as u64) << 32) / u64::from(self.weight(member))
+        let load = u32::try_from(load.saturating_sub(1)).unwrap_or(u32::MAX);
+        (u64::from(load) << 32) / u64::from(self.weight(member))
     }
 }
 
@@ -144,7 +145,8 @@ impl<'a> Planner<'a> {
         id: &ChildId,
         occasion: Occasion,
     ) -> Option<BootId> {
-        let limits = Limits::new(self.policy, loads, usize::from(loads.location(id).is_none()));
+        let uncounted = if loads.location(id).is_none() { loads.cost(id) } else { 0 };
+        let limits = Limits::new(self.policy, loads, uncounted);
         self.best(loads, id, limits, occasion, |_, _| true)
     }
 
@@ -167,12 +169,15 @@ impl<'a> Planner<'a> {
         let is_possible = |member| Some(member) != location && self.can_receive(member, child);
         // The first child of a colocate group chooses for all, and the others follow it.
         let follows = colocated.is_some_and(|it| it.counts.iter().any(|(at, _)| is_possible(at)));
-        let arriving = colocated.filter(|_| !follows).map_or(1, |it| it.children.len());
+        let arriving = match colocated {
+            Some(group) if !follows => loads.total_cost(&group.children),
+            Some(_) | None => loads.cost(id),
+        };
         let crowding = self.crowding(loads, id);
         let mut best: Option<(Rank, BootId, Candidate<'_>)> = None;
         let candidates = self.children.pools.candidates(child.pool?);
         for (member, candidate) in candidates.filter(|(member, _)| is_possible(*member)) {
-            let load = loads.counts().on(member);
+            let load = loads.costs().on(member);
             let fullness = limits.fullness(member, load + arriving);
             let together = |group: &Group| {
                 if follows {

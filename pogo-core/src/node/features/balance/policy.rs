@@ -10,7 +10,7 @@ use crate::{
         child::Child,
         cluster::{Member, Members},
     },
-    placement::MaxLoad,
+    placement::{MaxLoad, cost_in},
     spec::ChildSpec,
 };
 
@@ -21,6 +21,8 @@ pub(super) struct Policy {
     pub(super) max_load: Option<MaxLoad>,
     /// Whether a member's release does not support balancing. The hash then places every child.
     pub(super) is_suspended: bool,
+    /// Whether costs count. That needs a load bound, and no member that [ignores costs](Member::ignores_costs).
+    pub(super) uses_costs: bool,
     /// The weights of the members that may receive children.
     pub(super) weights: BTreeMap<BootId, u16>,
     /// The members that keep their children but receive none. Their load is not shared.
@@ -30,12 +32,21 @@ pub(super) struct Policy {
 impl Policy {
     fn of(members: &Members) -> Self {
         let candidates = members.iter().filter(|it| it.is_candidate());
+        let max_load = members.iter().filter_map(Member::max_load).min();
+
         Self {
-            max_load: members.iter().filter_map(Member::max_load).min(),
+            max_load,
+            uses_costs: max_load.is_some() && !members.iter().any(Member::ignores_costs),
             is_suspended: !members.all_support(Feature::Balancing),
             weights: candidates.map(|it| (it.info.id.boot, it.info.metadata.weight)).collect(),
             cordoned: members.iter().filter(|it| it.keeps()).map(|it| it.info.id.boot).collect(),
         }
+    }
+
+    /// Returns what a child adds to its member's load.
+    pub(super) fn cost(&self, child: &Child) -> u16 {
+        let spec = child.live_spec().filter(|_| self.uses_costs);
+        spec.map_or(1, |(spec, _)| cost_in(&spec.labels))
     }
 
     /// Returns whether a bound or a soft rule is configured for a child with this spec.
@@ -57,6 +68,11 @@ impl Policy {
 impl Member {
     pub(super) fn max_load(&self) -> Option<MaxLoad> {
         self.record.as_ref()?.max_load
+    }
+
+    /// Returns whether the member would place children by their number. A client or observer has weight 0, and places none.
+    pub(super) fn ignores_costs(&self) -> bool {
+        self.info.metadata.weight > 0 && self.has_known_features() && !self.supports(Feature::Costs)
     }
 }
 
@@ -111,12 +127,29 @@ impl Balancer {
             let all =
                 cluster.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
             all.map(|(id, _)| id.clone()).collect()
-        } else if has_new_member {
+        } else if has_new_member || old.uses_costs != new.uses_costs {
             loads.iter().map(|(id, _)| id.clone()).collect()
         } else {
             loads.unheld()
         };
         affected.sort();
         Some(affected)
+    }
+
+    /// Returns the children that need a new member, heaviest first. Returns none without costs, because any order will do then.
+    pub(in crate::node) fn displaced_by_cost(&self) -> Vec<ChildId> {
+        if !self.loads.has_costs() {
+            return Vec::new();
+        }
+
+        let Policy { weights, cordoned, .. } = &self.policy;
+        let keeps_children = |member| weights.contains_key(&member) || cordoned.contains(&member);
+        let displaced =
+            self.loads.iter().filter(|(_, entry)| !entry.location.is_some_and(keeps_children));
+
+        let mut ids: Vec<_> = displaced.map(|(id, _)| id.clone()).collect();
+        ids.sort_unstable();
+        self.loads.sort_heaviest_first(&mut ids);
+        ids
     }
 }

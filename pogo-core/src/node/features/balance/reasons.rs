@@ -10,15 +10,18 @@ use super::{
 use crate::{
     id::{BootId, ChildId, MemberName},
     node::{Feature, child::Child},
+    placement::cost_in,
+    spec::ChildSpec,
 };
 
 impl Balance<'_> {
     /// Describes how the load bound, the child's group and its preferences apply to it.
     pub(in crate::node) fn placement_reasons(self, id: &ChildId, child: &Child) -> Vec<String> {
         let policy = self.planner.policy;
-        let Some((spec, _)) = child.live_spec().filter(|(spec, _)| policy.covers(spec)) else {
-            return Vec::new();
-        };
+        let Some((spec, _)) = child.live_spec() else { return Vec::new() };
+        if !policy.covers(spec) {
+            return self.cost_reason(spec, None).into_iter().collect();
+        }
         if policy.is_suspended {
             let outdated = self.cluster.members.lacking(Feature::Balancing);
             let names: Vec<_> = outdated.map(MemberName::as_str).collect();
@@ -37,6 +40,7 @@ impl Balance<'_> {
         }];
         reasons.extend(self.group_reason(id, member));
         reasons.extend(self.load_reason(member));
+        reasons.extend(self.cost_reason(spec, Some(member)));
         for (label, value) in spec.placement.prefer() {
             let planner = self.planner;
             let has_label = |member| planner.label(member, label) == Some(value.as_str());
@@ -89,10 +93,45 @@ impl Balance<'_> {
         Some(format!(
             "max_load {bound}{source}: {} has a load of {}, and its limits are {} to {}",
             self.display_name(member),
-            loads.counts().on(member),
+            loads.costs().on(member),
             limits.lower(member),
             limits.upper(member),
         ))
+    }
+
+    /// Describes a cost above 1. `location` is the member that it counts for.
+    fn cost_reason(self, spec: &ChildSpec, location: Option<BootId>) -> Option<String> {
+        let cost = Some(cost_in(&spec.labels)).filter(|cost| *cost > 1)?;
+        let policy = self.planner.policy;
+        if policy.max_load.is_none() {
+            return Some(format!("cost {cost}: it has no effect, because no member sets max_load"));
+        }
+        if !policy.uses_costs {
+            let outdated = self.cluster.members.iter().filter(|member| member.ignores_costs());
+            let names: Vec<_> = outdated.map(|member| member.info.id.name.as_str()).collect();
+            return Some(format!(
+                "cost {cost}: every cost counts as 1 until these members are upgraded: {}",
+                names.join(", ")
+            ));
+        }
+
+        let limits = Limits::new(policy, self.loads, 0);
+        let fits_nowhere =
+            policy.weights.keys().all(|member| usize::from(cost) > limits.upper(*member));
+        let name = self.display_name(location?);
+        Some(if fits_nowhere {
+            format!(
+                "cost {cost}: this exceeds the limit of every member, so the other children leave {name}"
+            )
+        } else {
+            format!("cost {cost}: it counts towards the load of {name}")
+        })
+    }
+
+    /// Returns the load of a member, if a load bound is in effect.
+    pub(in crate::node) fn bounded_load(self, member: BootId) -> Option<usize> {
+        let policy = self.planner.policy;
+        (policy.max_load.is_some() && !policy.is_suspended).then(|| self.loads.costs().on(member))
     }
 
     /// Returns where a member's balanced children would go if it were drained.
@@ -101,7 +140,10 @@ impl Balance<'_> {
         let mut loads = self.loads.clone();
         policy.weights.remove(&member);
         let planner = Planner { policy: &policy, ..self.planner };
-        let moves = self.cluster.children.owned_by(member).filter_map(|id| {
+
+        let mut ids: Vec<_> = self.cluster.children.owned_by(member).collect();
+        loads.sort_heaviest_first(&mut ids);
+        let moves = ids.into_iter().filter_map(|id| {
             loads.get(&id)?;
             let to = planner.destination(&loads, &id, Occasion::Move)?;
             loads.relocate(&id, Some(to));

@@ -30,6 +30,15 @@ pub(super) struct Move {
     pub(super) offer: Offer,
 }
 
+/// Which members a move that evens out the load may go to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Recipients {
+    /// Those that stay within their upper limit.
+    WithRoom,
+    /// Those that stay less full than the child's member.
+    LessFull,
+}
+
 /// A plan in progress. `loads` includes the moves so far.
 struct Pass<'a> {
     planner: Planner<'a>,
@@ -43,8 +52,8 @@ struct Pass<'a> {
 pub(super) fn plan(planner: Planner<'_>, loads: &mut Loads, may_fill: bool) -> Vec<Move> {
     let limits = Limits::new(planner.policy, loads, 0);
     let members = planner.policy.weights.keys().copied();
-    let underloaded =
-        members.filter(|it| may_fill && loads.counts().on(*it) < limits.lower(*it)).collect();
+    let underloaded: BTreeSet<_> =
+        members.filter(|it| may_fill && loads.costs().on(*it) < limits.lower(*it)).collect();
     // Members may expect an orphan in different places, so no child moves to make room for one.
     let orphans: Vec<_> =
         loads.orphans().into_iter().map(|id| (loads.relocate(&id, None), id)).collect();
@@ -57,7 +66,13 @@ pub(super) fn plan(planner: Planner<'_>, loads: &mut Loads, may_fill: bool) -> V
             GroupKey::Spread { .. } => pass.spread(children),
         }
     }
-    pass.even_out(underloaded);
+
+    // A heavy child that overloads its recipient causes further moves, so it moves only if the others do not suffice.
+    if pass.loads.has_costs() {
+        pass.even_out(underloaded.clone(), Recipients::WithRoom);
+    }
+    pass.even_out(underloaded, Recipients::LessFull);
+
     let moves = pass.moves;
     for Move { children, from, .. } in moves.iter().rev() {
         for id in children {
@@ -80,7 +95,7 @@ impl Pass<'_> {
     }
 
     fn load(&self, member: BootId) -> usize {
-        self.loads.counts().on(member)
+        self.loads.costs().on(member)
     }
 
     /// Returns the child's location, unless it cannot move.
@@ -92,9 +107,9 @@ impl Pass<'_> {
         self.movable_from(id).is_some_and(|from| from != to) && self.planner.can_receive_id(to, id)
     }
 
-    /// Lists the movable children by member, cheapest to move last. Busy children and those with unstored state
-    /// cost the most, then the ready replicas of a `spread` group, and then those that prefer their member.
-    /// One child represents a colocate group.
+    /// Lists the movable children by member, the best one to move last. Busy children and those with unstored state
+    /// are the worst, then the ready replicas of a `spread` group, and then those that prefer their member. Among equals,
+    /// the heaviest child is the best, because it saves moves. One child represents a colocate group.
     fn movable(&self, mut children: Vec<ChildId>) -> BTreeMap<BootId, Vec<ChildId>> {
         children.sort_by_cached_key(|id| {
             let child = self.planner.children.get(id);
@@ -110,6 +125,7 @@ impl Pass<'_> {
                 child.is_some_and(Child::is_hard_to_move),
                 is_serving,
                 matched,
+                Reverse(self.loads.cost(id)),
                 shuffled,
                 id.clone(),
             ))
@@ -172,7 +188,7 @@ impl Pass<'_> {
     }
 
     /// Moves children from the fullest members until all are within their limits, or no move helps.
-    fn even_out(&mut self, mut underloaded: BTreeSet<BootId>) {
+    fn even_out(&mut self, mut underloaded: BTreeSet<BootId>, recipients: Recipients) {
         let mut members = self.planner.policy.weights.keys();
         if underloaded.is_empty() && !members.any(|it| self.is_overloaded(*it)) {
             return;
@@ -187,7 +203,7 @@ impl Pass<'_> {
                 return;
             }
             if let Some(id) = movable.get_mut(&from).and_then(Vec::pop) {
-                self.shed(&id, from, &underloaded);
+                self.shed(&id, from, &underloaded, recipients);
             } else {
                 movable.remove(&from);
             }
@@ -195,7 +211,13 @@ impl Pass<'_> {
     }
 
     /// Moves a child, with the children colocated with it, if that evens out the load.
-    fn shed(&mut self, id: &ChildId, from: BootId, underloaded: &BTreeSet<BootId>) {
+    fn shed(
+        &mut self,
+        id: &ChildId,
+        from: BootId,
+        underloaded: &BTreeSet<BootId>,
+        recipients: Recipients,
+    ) {
         let Some(child) = self.planner.children.get(id) else { return };
         let children = match self.loads.group_of(id) {
             Some((GroupKey::Colocate(_), group)) => {
@@ -204,6 +226,8 @@ impl Pass<'_> {
             }
             Some((GroupKey::Spread { .. }, _)) | None => vec![id.clone()],
         };
+
+        let cost = self.loads.total_cost(&children);
         let is_overloaded = self.is_overloaded(from);
         let fullness = self.limits.fullness(from, self.load(from));
         let crowding = self.planner.crowding(self.loads, id)(from);
@@ -211,9 +235,12 @@ impl Pass<'_> {
         let to = self.planner.best(self.loads, id, self.limits, Occasion::Move, |to, rank| {
             let fills =
                 underloaded.contains(&to) && rank.missing_preferences <= missing_preferences;
+            let new_load = self.load(to) + cost;
+
             (is_overloaded || fills)
                 && rank.crowding <= crowding
-                && self.limits.fullness(to, self.load(to) + children.len()) < fullness
+                && self.limits.fullness(to, new_load) < fullness
+                && (recipients == Recipients::LessFull || new_load <= self.limits.upper(to))
                 && children.iter().all(|id| self.can_move(id, to))
         });
         if let Some(to) = to {

@@ -2,9 +2,11 @@
 
 mod orphans;
 
+use std::collections::BTreeMap;
+
 use super::balance::{Balance, Balancer, Cluster, OfferChange, Readiness};
 use crate::{
-    id::{BootId, ChildId},
+    id::{BootId, ChildId, MemberName},
     node::{Inspect, Node, child::run, timers::Timer},
 };
 
@@ -12,6 +14,13 @@ impl Inspect<'_> {
     /// Returns whether this member has yet to check that the groups and the load bound hold.
     pub fn is_rebalancing(&self) -> bool {
         self.node().balancer.is_scheduled()
+    }
+
+    /// Returns the load that the load bound counts for each member. The result is empty without a bound.
+    pub fn member_loads(&self) -> BTreeMap<MemberName, usize> {
+        let balance = self.node().balance();
+        let ids = self.node().members.iter().map(|member| &member.info.id);
+        ids.filter_map(|id| Some((id.name.clone(), balance.bounded_load(id.boot)?))).collect()
     }
 
     /// Returns the process to which this member has released a child. The simulator uses this.
@@ -44,6 +53,12 @@ impl Node {
             self.recheck_balance(&id);
             self.children.revisit(&id);
         }
+
+        for id in self.balancer.displaced_by_cost() {
+            self.update_balanced(&id);
+            self.children.revisit(&id);
+        }
+
         if self.balancer.counts_any() {
             self.schedule_rebalance();
         }

@@ -106,6 +106,8 @@ impl MetricsCollector {
             children,
             children_unhealthy,
             local_children,
+            local_cost: node.local_cost(),
+            waiting_starts: node.waiting_starts(),
             backend_healthy: *node.health() == Health::Healthy,
             ..self.counted.clone()
         }

@@ -200,8 +200,9 @@ const fn is_pending(child: &ChildInfo) -> bool {
     matches!(child.status, Status::Pending { .. })
 }
 
-const fn has_routine_reason(child: &ChildInfo) -> bool {
-    child.waits_for.is_none() && matches!(&child.status, Status::Pending { why } if is_routine(why))
+fn has_routine_reason(child: &ChildInfo) -> bool {
+    let is_routinely_pending = matches!(&child.status, Status::Pending { why } if is_routine(why));
+    child.awaits_turn() || (child.waits_for.is_none() && is_routinely_pending)
 }
 
 fn has_lost_state(child: &ChildInfo) -> bool {
