@@ -218,8 +218,7 @@ impl<S: Subscriber> Layer<S> for Log {
 fn fatal_write_crashes_two_members_and_its_outcome_is_unknown() {
     for backend in [BackendKind::Store, BackendKind::Gossip] {
         let log = Log::default();
-        let _guard =
-            tracing::subscriber::set_default(tracing_subscriber::registry().with(log.clone()));
+        let _guard = crate::logging::capture(tracing_subscriber::registry().with(log.clone()));
         let mut cluster = Cluster::new(backend);
         let error = cluster.parse(Input::Fatal).unwrap_err();
         assert!(matches!(error, EntityError::Unknown { .. }), "{error}");

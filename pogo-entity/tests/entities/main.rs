@@ -29,6 +29,7 @@ mod keys;
 #[cfg(test)]
 mod life_cycle;
 #[cfg(test)]
+mod logging;
 mod losses;
 #[cfg(test)]
 mod messages;

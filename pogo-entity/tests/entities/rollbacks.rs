@@ -76,9 +76,8 @@ impl io::Write for &Log {
 #[tokio::test]
 async fn dropped_field_and_changed_labels_are_logged_once_for_all_entities() {
     let log = Arc::<Log>::default();
-    let _guard = tracing::subscriber::set_default(
-        tracing_subscriber::fmt().with_writer(Arc::clone(&log)).finish(),
-    );
+    let _guard =
+        crate::logging::capture(tracing_subscriber::fmt().with_writer(Arc::clone(&log)).finish());
     let new = Cart::<New>::member("new").await;
     Cart::<New>::touch_all(&new).await;
     let old = Cart::<Old>::member("old").await;

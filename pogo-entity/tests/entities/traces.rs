@@ -48,7 +48,7 @@ fn handler_span_is_a_child_of_its_callers_on_every_member() {
     let provider = SdkTracerProvider::builder().with_simple_exporter(spans.clone()).build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
     // The simulated cluster runs on this thread.
-    let _subscriber = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    let _subscriber = crate::logging::capture(tracing_subscriber::registry().with(layer));
     let mut cluster = Cluster::new();
     for via in ["m0", "m1", "m2"] {
         via.clone_into(&mut cluster.via);
@@ -99,10 +99,10 @@ fn trace_stays_connected_if_a_filter_hides_the_handlers_span() {
         let filter = Targets::new().with_default(Level::INFO).with_target(hidden, Level::WARN);
         let registry = tracing_subscriber::registry();
         let _subscriber = if is_global {
-            tracing::subscriber::set_default(registry.with(layer).with(filter))
+            crate::logging::capture(registry.with(layer).with(filter))
         } else {
             // The second layer keeps the spans enabled.
-            tracing::subscriber::set_default(
+            crate::logging::capture(
                 registry.with(layer.with_filter(filter)).with(Warnings::default()),
             )
         };
@@ -145,8 +145,7 @@ impl<S: Subscriber> Layer<S> for Fields {
 #[test]
 fn direction_mark_in_a_name_is_escaped_in_the_log() {
     let fields = Fields::default();
-    let _subscriber =
-        tracing::subscriber::set_default(tracing_subscriber::registry().with(fields.clone()));
+    let _subscriber = crate::logging::capture(tracing_subscriber::registry().with(fields.clone()));
     let mut cluster = Cluster::new();
     cluster.outside.failures.store(2, Relaxed);
     let account = Account::named(&cluster.member(), "a\u{202e}b").unwrap();
@@ -169,7 +168,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
 fn many_failing_alarms_cause_one_warning_a_second_on_each_member() {
     let warnings = Warnings::default();
     let _subscriber =
-        tracing::subscriber::set_default(tracing_subscriber::registry().with(warnings.clone()));
+        crate::logging::capture(tracing_subscriber::registry().with(warnings.clone()));
     let mut cluster = Cluster::new();
     cluster.outside.failures.store(1_000, Relaxed);
     for name in 0..30 {
