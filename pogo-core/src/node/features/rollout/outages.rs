@@ -151,7 +151,8 @@ struct Tally {
     unwell: usize,
 }
 
-/// Returns the kinds that no other member mostly runs well, each with the number of its unwell instances there. Scans every child.
+/// Returns the kinds that are unwell on other members, each with the number of those instances, unless a witness mostly runs the kind well.
+/// Scans every child.
 fn kinds_that_fail_elsewhere(observer: Observer<'_>) -> BTreeMap<&Kind, usize> {
     let node = observer.node;
     let mut failing = BTreeMap::new();
@@ -176,9 +177,10 @@ fn kinds_that_fail_elsewhere(observer: Observer<'_>) -> BTreeMap<&Kind, usize> {
         }
     }
 
-    // The children of a member that has crashed seem to run well until it is declared failed.
+    // The children of a member that has crashed seem to run well until it is declared failed. Only a witness is asked for an echo.
     for ((kind, holder), tally) in tallies {
-        if tally.well > 0 && tally.well >= tally.unwell && !is_silent(node, holder) {
+        let is_credible = observer.witness(holder).is_some() && !is_silent(node, holder);
+        if is_credible && tally.well > 0 && tally.well >= tally.unwell {
             failing.remove(kind);
         }
     }
