@@ -78,6 +78,7 @@ stage_rules() {
     none_match 'no machine-specific path' '(^|[^[:alnum:]_.~/-])/(root|work|home)(/|[^[:alnum:]_/-]|$)' . ':!Cargo.lock'
     none_match 'a module is named after its idea' \
         '^[[:space:]]*(pub(\([a-z]+\))? )?mod (utils?|managers?|helpers?|common|misc)\b' '*.rs'
+    # shellcheck disable=SC2016  # the backticks are part of the pattern
     none_match 'an advised command quotes its arguments: use pogo_core::shell::Advice' \
         '(`|: )pogo [a-z]+ ([^` ]+ )*[^` ]*\{' '*/src/*.rs' '*/assets/*.js'
     none_match 'the system may reassign a released port: use pogo_conformance::free_address' \

@@ -94,7 +94,7 @@ async fn function_holds_its_place_until_it_calls_ready() {
             let metrics = member.metrics().await.unwrap();
 
             let listed = children.iter().filter(|child| child.awaits_turn()).count() as u64;
-            let counts = (listed, metrics.waiting_starts.values().sum(), metrics.runs_started);
+            let counts = (listed, metrics.waiting_starts, metrics.runs_started);
             if counts == (waiting, waiting, 5 - waiting) { Ok(()) } else { Err(counts) }
         })
         .await;

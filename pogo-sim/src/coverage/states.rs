@@ -450,5 +450,5 @@ fn moves_held_back(taken: &InputContext<'_>) -> bool {
 }
 
 fn start_awaits_turn(taken: &InputContext<'_>) -> bool {
-    taken.inspect.waiting_starts().values().any(|count| *count > 0)
+    taken.inspect.waiting_starts() > 0
 }

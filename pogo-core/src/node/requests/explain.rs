@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::listing::Inspect;
 use crate::{
-    id::{BootId, ChildId, Kind, MemberName},
+    id::{BootId, ChildId, MemberName},
     membership::{Durability, MemberStatus},
     node::{
         Exclusion, Explanation, LeavePlan, Node, StopDelay, child::Child, cluster::Member,
@@ -42,8 +42,8 @@ impl Inspect<'_> {
         held.map(|local| u64::from(cost_in(&local.spec().labels))).sum()
     }
 
-    /// Returns how many children wait for their turn to start on this member, for each kind with a limit (R52).
-    pub fn waiting_starts(&self) -> BTreeMap<Kind, u64> {
+    /// Returns how many children wait for their turn to start on this member (R52).
+    pub fn waiting_starts(&self) -> usize {
         self.node().start_limits.waiting()
     }
 

@@ -17,7 +17,7 @@ use self::{
     },
 };
 use crate::{
-    id::{Kind, MemberName},
+    id::MemberName,
     membership::{QuorumHealth, Storage},
 };
 
@@ -40,8 +40,8 @@ pub struct Metrics {
     pub local_children: u64,
     /// The sum of the [costs](crate::spec::ChildSpec::cost) of those children.
     pub local_cost: u64,
-    /// Children that wait for their turn to start on this member, for each kind with [`max_starts`](crate::runtime::Builder::max_starts).
-    pub waiting_starts: BTreeMap<Kind, u64>,
+    /// Children that wait for their turn to start on this member, because of [`max_starts`](crate::runtime::Builder::max_starts).
+    pub waiting_starts: u64,
     /// Runs that this member started.
     pub runs_started: u64,
     /// Restarts of children on this member.
@@ -147,8 +147,7 @@ impl Metrics {
         let help = "Sum of the costs of the children that this member runs.";
         registry.add(Gauge, "pogo_local_cost", help, self.local_cost);
         let help = "Children that wait for their turn to start on this member.";
-        let waiting = self.waiting_starts.iter().map(|(kind, count)| ([kind.as_str()], *count));
-        registry.add_counts(Gauge, "pogo_waiting_starts", help, ["kind"], waiting);
+        registry.add(Gauge, "pogo_waiting_starts", help, self.waiting_starts);
         let help = "1 if the backend is healthy, otherwise 0.";
         registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
         if let Some(quorum) = &self.quorum {

@@ -28,10 +28,9 @@ impl StartLimits {
         Self(limits.iter().map(|(kind, limit)| (kind.clone(), Places::new(*limit))).collect())
     }
 
-    /// Returns the number of children of each kind that need only a place.
-    pub(in crate::node) fn waiting(&self) -> BTreeMap<Kind, u64> {
-        let count = |places: &Places| places.count(Stage::Queued) as u64;
-        self.0.iter().map(|(kind, places)| (kind.clone(), count(places))).collect()
+    /// Returns the number of children that need only a place.
+    pub(in crate::node) fn waiting(&self) -> usize {
+        self.0.values().map(|places| places.count(Stage::Queued)).sum()
     }
 
     /// Returns a child that has a place or waits for one, although this member has no instance of it.

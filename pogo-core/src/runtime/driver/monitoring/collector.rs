@@ -107,7 +107,7 @@ impl MetricsCollector {
             children_unhealthy,
             local_children,
             local_cost: node.local_cost(),
-            waiting_starts: node.waiting_starts(),
+            waiting_starts: node.waiting_starts() as u64,
             backend_healthy: *node.health() == Health::Healthy,
             ..self.counted.clone()
         }
