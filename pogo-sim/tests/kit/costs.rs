@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{
     node::Listing,
     random::Rng,
-    runtime::{ChildContext, ChildKinds},
+    runtime::{
+        ChildContext, ChildKinds,
+        internal::{TrialStage, trial_stage},
+    },
     spec::{Args, ChildSpec},
 };
 use pogo_sim::{kit::SimCluster, trace_event::Fact};
@@ -126,4 +129,25 @@ fn new_costs_restart_nothing_and_an_oversized_child_gets_a_member_of_its_own() {
     let explanation = async move { member.explain(&"tenant/0-0".parse().unwrap()).await };
     let reasons = service.cluster.block_on(explanation).unwrap().unwrap().unwrap().placement;
     assert!(reasons.concat().contains("cost 1000: this exceeds the limit"), "{reasons:?}");
+}
+
+#[test]
+fn restarted_member_is_not_ready_before_it_has_been_offered_children() {
+    let mut service = Service::start(0);
+    service.apply(1, &[1; TENANTS]);
+    service.settled_costs();
+    service.cluster.drain("m5", 10 * SECOND).unwrap();
+    service.cluster.run_for(10 * SECOND).unwrap();
+
+    let starts = service.starts();
+    service.cluster.boot("m5").unwrap();
+    let has_passed = (0..500).any(|_| {
+        service.cluster.run_for(SECOND / 50).unwrap();
+        let Ok(member) = service.cluster.supervisor("m5") else { return false };
+        let stage = service.cluster.block_on(async move { trial_stage(&member).await }).unwrap();
+        stage.is_ok_and(|stage| stage != TrialStage::Waiting)
+    });
+
+    assert!(has_passed);
+    assert!(service.starts() > starts, "the member has tried no child");
 }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{
     Balance, Balancer, Cluster,
     loads::{Attachment, Entry, GroupKey},
-    planner::Occasion,
+    planner::{Limits, Occasion},
 };
 use crate::{
     id::{BootId, ChildId},
@@ -146,6 +146,24 @@ impl Balance<'_> {
     /// Returns the member to which a balanced child is released, if it has no holder.
     pub(in crate::node) fn expected_starter(self, id: &ChildId) -> Option<BootId> {
         self.loads.get(id).filter(|it| it.attachment == Attachment::Released)?.location
+    }
+
+    /// Returns whether this member has no balanced child yet, and an overloaded member is about to offer it one.
+    pub(in crate::node) fn expects_first_offer(self) -> bool {
+        let me = self.cluster.me;
+        let costs = self.loads.costs();
+        if costs.on(me) > 0 {
+            return false;
+        }
+
+        let limits = Limits::new(self.planner.policy, self.loads, 0);
+        self.loads.iter().any(|(id, entry)| {
+            let load_is_excessive =
+                |holder| costs.on(holder) > limits.upper(holder).max(entry.cost.into());
+            !entry.is_pinned
+                && entry.location.is_some_and(load_is_excessive)
+                && self.planner.can_receive_id(me, id)
+        })
     }
 
     /// Returns the member to which the hash owner forwards an orphan, unless it starts the child itself.

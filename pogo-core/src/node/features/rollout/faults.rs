@@ -277,6 +277,7 @@ impl<'a> Observer<'a> {
 
         !node.session.settled_once
             || (is_candidate && has_seat)
+            || node.balance().expects_first_offer()
             || node
                 .children
                 .iter()
