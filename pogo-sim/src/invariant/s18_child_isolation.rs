@@ -96,6 +96,8 @@ impl NoHarm {
         match reason {
             "terminated" => asked.is_some_and(|it| it.may_end),
             "idle" => has_gone_idle || has_fault,
+            // A restore holds a child whose state it replaces, and pauses one that was created anew (R41).
+            "paused" if is_restored || (has_fault && self.restored.contains_key(child)) => true,
             "paused" => asked.is_some_and(|it| it.may_pause) && (asked_since || has_fault),
             "replaced" => asked.is_some_and(|it| it.changed) && (asked_since || has_fault),
             "restarted" => {
