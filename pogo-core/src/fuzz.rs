@@ -89,6 +89,7 @@ fn sample_snapshots() -> Option<[ClusterSnapshot; 2]> {
         alarms: [("a".parse().ok()?, record(None))].into(),
         origin: None,
         coverage: Coverage::Whole,
+        forked: 0,
         homes: Vec::new(),
         rows: Vec::new(),
     };

@@ -75,13 +75,12 @@ fn saved_entity_that_a_vacant_one_has_displaced_is_reported() {
 }
 
 #[test]
-fn fork_with_the_only_checkpoint_of_an_entity_is_reported() {
+fn fork_with_the_only_checkpoint_of_an_entity_is_reported_and_keeps_the_backup() {
     let mut site = Site::start(Case::plain(Procedure::EverythingOnGossip, Homes::Children));
     site.replace_cluster(&MEMBERS);
 
     let deposit = site.account(DORMANT).book(site.member(), 1, None);
     site.finish(deposit).unwrap();
-    site.save_daily(false);
 
     assert!(site.restore_backup());
     assert_eq!(site.judge().problems, ["wallet/11 has a fork"]);

@@ -1,6 +1,6 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
-//! The manifests of declared sets, the alarms, the [`Origin`] and the [`Coverage`] follow the other content. Older files end before any of them.
+//! The manifests of declared sets, the alarms, the [`Origin`], the [`Coverage`] and the number of forks follow the other content. Older files end before any of them.
 //! A file with sharded entities has the line `pogo snapshot 2`. Its [`SavedHome`]s and the chunks of its rows precede that content.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
@@ -44,6 +44,8 @@ pub struct ClusterSnapshot {
     pub(crate) origin: Option<Origin>,
     /// Only a snapshot with an origin can store it.
     pub(crate) coverage: Coverage,
+    /// The number of children that had an unresolved fork, which the snapshot lacks. Only a snapshot with an origin can store it.
+    pub(crate) forked: usize,
     /// The sharded kinds that have rows.
     pub(crate) homes: Vec<SavedHome>,
     /// Each chunk has consecutive [`SavedRow`]s, sorted by id.
@@ -151,8 +153,11 @@ impl ClusterSnapshot {
     pub(crate) fn appendix(&self) -> Vec<u8> {
         if let Some(origin) = &self.origin {
             let mut bytes = encode(&(&self.sets, &self.alarms, origin));
-            if self.coverage != Coverage::Whole {
+            if self.coverage != Coverage::Whole || self.forked > 0 {
                 bytes.extend(encode(&self.coverage));
+            }
+            if self.forked > 0 {
+                bytes.extend(encode(&self.forked));
             }
             return bytes;
         }
@@ -191,8 +196,20 @@ impl ClusterSnapshot {
         let alarms = take_optional(&mut rest)?.unwrap_or_default();
         let origin = take_optional(&mut rest)?;
         let coverage = take_optional(&mut rest)?.unwrap_or_default();
-        let snapshot =
-            Self { epoch, running, cordons, children, sets, alarms, origin, coverage, homes, rows };
+        let forked = take_optional(&mut rest)?.unwrap_or_default();
+        let snapshot = Self {
+            epoch,
+            running,
+            cordons,
+            children,
+            sets,
+            alarms,
+            origin,
+            coverage,
+            forked,
+            homes,
+            rows,
+        };
         snapshot.rows.iter().try_for_each(|chunk| SavedRow::split(chunk).map(drop))?;
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });

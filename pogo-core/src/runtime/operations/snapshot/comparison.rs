@@ -25,11 +25,18 @@ impl<R> SnapshotFile<R> {
     /// * has at most half of the entities of one kind, sharded or not, and the difference is at least ten entities or a tenth of
     ///   all children;
     /// * has more missing checkpoints;
+    /// * is exact, and was saved while more children had a fork;
     /// * was saved during a restore, unless `earlier` was too and has no more children.
     pub fn loss_since<E>(&self, earlier: &SnapshotFile<E>) -> Option<String> {
         if let Some(reason) = recorded_loss(&self.summary(), &earlier.summary()) {
             return Some(reason.to_owned());
         }
+
+        // The fork may have the state that the earlier backup has. Without an exact save, forks are a normal result of a partition.
+        if self.outline.forked > earlier.outline.forked && self.outline.why_inexact().is_none() {
+            return Some("a child has a fork, which no snapshot contains".to_owned());
+        }
+
         if is_mutated("save replaces a larger backup") {
             return None;
         }

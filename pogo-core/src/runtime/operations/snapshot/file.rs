@@ -128,6 +128,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
         let alarms = alarms.into_iter().collect();
         let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
         let coverage = if decoder.is_at_end() { Coverage::Whole } else { decoder.item()?.0 };
+        let forked = if decoder.is_at_end() { 0 } else { decoder.item()?.0 };
         // The file may have changed since the first pass.
         let checksum = decoder.finish()?;
         if let Some(id) = unreadable {
@@ -142,6 +143,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
             alarms,
             origin,
             coverage,
+            forked,
             homes,
             rows: Vec::new(),
         };

@@ -116,6 +116,7 @@ impl<B> Supervisor<B> {
             alarms: self.read(|node| node.alarm_records()).await?,
             origin: None,
             coverage: if is_rolled_back { Coverage::DuringRestore } else { Coverage::Whole },
+            forked: self.read(|node| node.forked_children().len()).await?,
             homes: Vec::new(),
             rows: Vec::new(),
         })
