@@ -1,6 +1,6 @@
 //! The options that the released types of [`ClientCommand`](super::ClientCommand) lack. Those types cannot gain fields.
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use pogo::{ChildSpec, Exclusivity};
 
 use super::{paging::Paging, wait_options::WaitOptions};
@@ -31,6 +31,10 @@ impl AddedSpecOptions {
     }
 }
 
+fn parse_cost(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|&cost| cost > 0).ok_or("must be a whole number from 1 to 65535")
+}
+
 impl AddedOptions {
     /// Adds the options to their commands.
     pub(crate) fn augment(pogo: Command) -> Command {
@@ -42,7 +46,8 @@ impl AddedOptions {
         let cost = Arg::new("cost")
             .long("cost")
             .value_name("N")
-            .value_parser(value_parser!(u16).range(1..))
+            .allow_negative_numbers(true)
+            .value_parser(parse_cost)
             .help("What the child adds to its member's load under `max_load`, from 1 (the default) to 65535; a change restarts nothing");
 
         Paging::augment(WaitOptions::augment(pogo))

@@ -59,12 +59,15 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
     }
     if !skipped.is_empty() && !overwrite {
         text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\
+            a child that the snapshot lists as stopped has nothing to restore\n\
             if a saved state lost to the child's own, `pogo state ID` shows it as a fork\n";
     }
     if *restored == 0 {
         let reason = match (total, skipped.len()) {
             (0, _) => "the snapshot has no children",
-            (_, 0) => "the cluster already has every child",
+            (_, 0) => {
+                "the cluster already has every child that the snapshot does not list as stopped or finished"
+            }
             _ => "every child is skipped or unchanged",
         };
         text.extend([format!("no child {was} restored: {reason}\n")]);

@@ -51,7 +51,11 @@ fn costs_are_set_and_shown_by_the_commands() {
         serde_json::json!({"large": 50, "small": 2})
     );
 
-    assert_eq!(agent.command(&["replace", "large", "--cost=0"]).status.code(), Some(2));
+    for cost in ["0", "-1", "1.5", "65536"] {
+        let refused = agent.command(&["replace", "large", "--cost", cost]);
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("whole number from 1 to 65535"));
+    }
 }
 
 #[test]
