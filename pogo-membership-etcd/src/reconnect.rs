@@ -123,9 +123,10 @@ async fn serve(
     }
 }
 
-/// Reports degraded health, and logs the reason if it is new.
+/// Reports degraded health, and logs the beginning of an outage.
 fn report_outage(outage: &mut Outage, shared: &Shared, reason: &str) {
-    if outage.tell(reason) {
+    outage.tell(reason);
+    if outage.should_log(reason, false) {
         tracing::warn!(target: LOG, member = %shared.me, %reason, "the store is unavailable; retrying");
     }
 }

@@ -222,11 +222,7 @@ mod tests {
             ("etcd://a?ca=x", "need `etcds://`"),
             ("etcds://a", "`ca` is missing"),
             ("etcd://a?new=no", "expected one of: yes"),
-            (
-                "etcd://a?tll=5s",
-                "expected one of: cluster, name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
-                 psk, calls_key, advertise, calls_advertise, calls_legacy_handshake, calls_trust, expel, failover",
-            ),
+            ("etcd://a?tll=5s", "did you mean \"ttl\"? docs/backends/etcd.md"),
             ("redis://a", "expected one of: etcd, etcds"),
         ] {
             let text = error(url);

@@ -278,8 +278,7 @@ mod tests {
             ("gossip://127.0.0.1?data=", "`data` is empty: set it to a directory path"),
             (
                 "gossip://127.0.0.1?date=d",
-                "gossip has no parameter \"date\"; expected one of: seeds, name, psk, key, preset, failover, cluster, \
-                 advertise, form, plaintext, data",
+                "gossip has no parameter \"date\"; did you mean \"data\"? docs/backends/gossip.md",
             ),
         ] {
             let error = error(url);

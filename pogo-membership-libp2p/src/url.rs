@@ -232,8 +232,7 @@ mod tests {
             ("libp2p://127.0.0.1?key=", "`key` is empty: set it to a path"),
             (
                 "libp2p://127.0.0.1?date=d",
-                "libp2p has no parameter \"date\"; expected one of: bootstrap, seeds, name, key, allow, psk, \
-                 data, preset, failover, cluster, advertise, relay, form, open, mdns",
+                "libp2p has no parameter \"date\"; did you mean \"data\"? docs/backends/libp2p.md",
             ),
         ] {
             let error = error(url);

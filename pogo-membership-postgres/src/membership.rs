@@ -88,7 +88,12 @@ impl Membership for PostgresMembership {
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         let config = &self.config;
         let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));
-        missing_settings(epoch, config.calls.is_some()).await
+        let mut missing = missing_settings(epoch, config.calls.is_some()).await;
+
+        if !config.is_lossless && !config.accepts_lost_rows {
+            missing.push(MissingSetting::LosslessRows);
+        }
+        missing
     }
 
     async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {

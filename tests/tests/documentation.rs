@@ -327,6 +327,7 @@ const LOGS: &[&str] = &[
 fn every_log_statement_uses_a_documented_target() {
     let manual = page("docs/production/metrics.md");
     for target in [
+        "pogo::cluster",
         "pogo::supervisor",
         "pogo::supervisor::join",
         "pogo::gossip",

@@ -29,7 +29,7 @@ use crate::{
 pub(super) const TARGET: &str = "agent";
 /// The default log filter: warnings, member and child events, join progress, the HTTP audit log,
 /// key reloads and program output.
-const DEFAULT_FILTER: &str = "warn,agent=info,pogo::gossip::join=info,pogo::supervisor::join=info,pogo::http=info,pogo::keys=info,output=info";
+const DEFAULT_FILTER: &str = "warn,agent=info,pogo::cluster=info,pogo::gossip::join=info,pogo::supervisor::join=info,pogo::http=info,pogo::keys=info,output=info";
 /// Maximum number of bytes queued for writing.
 const QUEUE_BYTES: usize = 1024 * 1024;
 /// How long to wait for queued lines at exit.

@@ -5,7 +5,6 @@
 //! lead to the same shutdown path. Signals are handled at every stage.
 
 mod container_init;
-mod event_log;
 mod expulsion;
 mod lifecycle;
 mod log;
@@ -22,7 +21,6 @@ use std::{
     io::{self, Write},
     net::SocketAddr,
     path::PathBuf,
-    time::Duration,
 };
 
 pub use pogo::http::TokenError;
@@ -31,7 +29,7 @@ use pogo::{
     http::{Interface, Token, Tokens},
 };
 use serde::Serialize;
-use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
+use tokio::{net::TcpListener, task::spawn_blocking};
 
 pub(crate) use self::options::AgentCommand;
 pub use self::{container_init::stand_in, options::AgentArgs};
@@ -237,7 +235,6 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
     };
     let supervisor = outcome?;
     metrics.open(supervisor.clone());
-    let logger = tokio::spawn(event_log::follow(supervisor.events()));
     drop(tokio::spawn(otlp::export(supervisor.clone(), metrics.clone())));
     interface.open(supervisor.over());
     let reload = Reload { args, settings, http, interface, policy, supervisor: supervisor.clone() };
@@ -245,8 +242,6 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
     let departure = finish(agent.run(reload).await?);
     if departure != Departure::Cut {
         server.stop().await;
-        // Let the event logger write its last messages. It exits when the supervisor stops.
-        drop(timeout(Duration::from_secs(1), logger).await);
     }
     Ok(departure)
 }

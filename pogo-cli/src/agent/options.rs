@@ -28,7 +28,7 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// Authentication: the HTTP API requires a bearer token unless it listens on loopback.
 ///
 /// Logging: `POGO_LOG` sets the level (off, error, warn, info, debug or trace). By default, stderr
-/// shows warnings, rejoined members, HTTP change requests and program output. Set
+/// shows warnings, member changes, starts and stops, HTTP change requests and program output. Set
 /// `OTEL_EXPORTER_OTLP_ENDPOINT` to export metrics to an OpenTelemetry collector.
 ///
 /// Durations need a unit, as in 500ms, 10s or 2m. The maximum is one year.

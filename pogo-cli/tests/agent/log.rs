@@ -47,7 +47,7 @@ fn member_failure_and_rejoin_are_logged_once() {
     let specs: Value =
         (0..100).map(|n| json!({"id": format!("c/{n}"), "kind": "idle", "args": null})).collect();
     assert_eq!(a.ask("POST", "/v1/children", Some(&specs)).status, 200);
-    assert_eq!(log_without_audit(&log), "", "nothing is logged for a healthy cluster");
+    assert_eq!(log_without_audit(&log), "", "a healthy cluster logs no problem");
 
     b.kill();
     members(1);
@@ -64,7 +64,7 @@ fn member_failure_and_rejoin_are_logged_once() {
         (lines(&log, "a member is back").len() == 1).then_some(())
     });
     let reported = log_without_audit(&log);
-    assert_eq!(reported.lines().count(), 2, "{reported}");
+    assert_eq!(reported.lines().count(), 1, "{reported}");
     assert_eq!(lines(&log, "a member failed member=b").len(), 1, "{reported}");
     assert_eq!(a.get("/v1/members?gone=true").json().as_array().unwrap().len(), 2);
 }

@@ -177,11 +177,12 @@ impl Drop for Agent {
     }
 }
 
-/// Returns the agent's log without the HTTP audit lines.
+/// Returns the agent's log without the HTTP audit lines, and without the lines about ordinary joins, starts and stops.
 pub(crate) fn log_without_audit(log: &std::path::Path) -> String {
     let log = std::fs::read_to_string(log).unwrap();
-    let lines = log.split_inclusive('\n').filter(|line| !line.contains("change requested"));
-    lines.collect()
+    let is_routine =
+        |line: &str| line.contains("change requested") || line.contains(" INFO pogo::cluster: ");
+    log.split_inclusive('\n').filter(|line| !is_routine(line)).collect()
 }
 
 /// An HTTP response.

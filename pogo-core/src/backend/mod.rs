@@ -9,6 +9,7 @@ pub mod key;
 pub(crate) mod key_ring;
 mod reloading;
 mod secrets;
+mod spelling;
 mod url;
 mod user_input;
 
@@ -117,7 +118,10 @@ pub enum BackendError {
         reason: String,
     },
     /// A parameter is unknown.
-    #[error("{scheme} has no parameter {parameter:?}; expected one of: {known}")]
+    #[error(
+        "{scheme} has no parameter {parameter:?}; {}",
+        spelling::advice(scheme, parameter, known)
+    )]
     UnknownParameter {
         /// The URL scheme.
         scheme: String,

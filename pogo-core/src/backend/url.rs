@@ -350,7 +350,10 @@ mod tests {
         assert_eq!(url.take("name"), None);
         assert_eq!(url.take("cluster"), None);
         let error = url.finish().unwrap_err().to_string();
-        assert_eq!(error, "x has no parameter \"nmae\"; expected one of: name, cluster");
+        assert_eq!(
+            error,
+            "x has no parameter \"nmae\"; did you mean \"name\"? expected one of: name, cluster"
+        );
     }
 
     #[test]

@@ -119,6 +119,7 @@ pub struct Node {
     failures: MemberFailures,
     children: Children,
     forks: ForkTable,
+    recovery: features::recovery::Recovery,
     idle_copies: idle_state::IdleCopies,
     /// When each alarm next becomes due, is retried or becomes overdue (R35).
     alarms: BTreeSet<(WallTime, ChildId)>,
@@ -174,6 +175,7 @@ impl Node {
             failures: MemberFailures::default(),
             children: Children::default(),
             forks: ForkTable::default(),
+            recovery: features::recovery::Recovery::default(),
             idle_copies: idle_state::IdleCopies::default(),
             alarms: BTreeSet::new(),
             moves: Moves::default(),

@@ -51,10 +51,7 @@ pub enum StartError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The backend's claims (locks) are too weak for strict exclusivity.
-    #[error(
-        "strict exclusivity needs linearizable claims (locks), which {backend} lacks (claims: {claims}): {}",
-        claims_remedy(*claims)
-    )]
+    #[error("{}", weak_claims_text(backend, *claims))]
     ClaimsTooWeak {
         /// The backend's name.
         backend: &'static str,
@@ -230,12 +227,22 @@ impl fmt::Debug for StartError {
     }
 }
 
-const fn claims_remedy(claims: Guarantee) -> &'static str {
-    if matches!(claims, Guarantee::BestEffort) {
-        "use etcd, or PostgreSQL with `lossless=yes`, or add `accept_best_effort_claims=yes` to the URL"
-    } else {
-        "use quorum mode, etcd or PostgreSQL"
+fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
+    if claims == Guarantee::None {
+        return format!(
+            "strict children need locks, which {backend} lacks: use quorum mode, etcd or PostgreSQL"
+        );
     }
+
+    let remedy = if backend == "postgres" {
+        "add `lossless=yes` to the URL if no failover of your database can lose a commit"
+    } else {
+        "use etcd, or PostgreSQL with `lossless=yes`"
+    };
+    format!(
+        "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: {remedy}, or \
+         accept that risk with `accept_best_effort_claims=yes`"
+    )
 }
 
 fn numbered(items: &[String]) -> String {

@@ -16,6 +16,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_millis(250);
+/// The shortest time between two log lines about one outage.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Holds a session's current connection to the store, or the reason why there is none.
 #[derive(Debug)]
@@ -140,6 +142,7 @@ pub struct Outage {
     events: Sender,
     /// The most recently reported reason, used to suppress duplicates.
     reported: Option<String>,
+    log: OutageLog,
     backoff: Backoff,
     /// When the current connection became healthy.
     since: Option<Instant>,
@@ -151,7 +154,14 @@ impl Outage {
     /// Creates a tracker with no outage in progress.
     pub const fn none(events: Sender) -> Self {
         let backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
-        Self { events, reported: None, backoff, since: None, is_doubted: false }
+        Self {
+            events,
+            reported: None,
+            log: OutageLog::new(),
+            backoff,
+            since: None,
+            is_doubted: false,
+        }
     }
 
     /// Returns the delay before the next connection attempt, with jitter from `random`. The delay
@@ -181,12 +191,41 @@ impl Outage {
         true
     }
 
+    /// Returns whether to log a failed attempt. That applies to the first of an outage, and to a changed reason if it is
+    /// permanent or a minute has passed.
+    pub fn should_log(&mut self, reason: &str, is_permanent: bool) -> bool {
+        self.log.admits(reason, is_permanent)
+    }
+
     /// Ends the outage and emits a `Healthy` event.
     pub fn end(&mut self) {
         self.events.send(FeedItem::Event(Event::Health(Health::Healthy)));
         self.reported = None;
+        self.log = OutageLog::new();
         self.since = Some(Instant::now());
         self.is_doubted = false;
+    }
+}
+
+/// The latest log line about an outage. A server that restarts gives several reasons within seconds.
+#[derive(Debug)]
+pub(crate) struct OutageLog(Option<(String, Instant)>);
+
+impl OutageLog {
+    pub(crate) const fn new() -> Self {
+        Self(None)
+    }
+
+    /// See [`Outage::should_log`].
+    pub(crate) fn admits(&mut self, reason: &str, is_permanent: bool) -> bool {
+        let is_due = self.0.as_ref().is_none_or(|(logged, at)| {
+            logged != reason && (is_permanent || at.elapsed() >= LOG_INTERVAL)
+        });
+
+        if is_due {
+            self.0 = Some((reason.to_owned(), Instant::now()));
+        }
+        is_due
     }
 }
 

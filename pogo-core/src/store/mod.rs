@@ -35,6 +35,9 @@ mod tests;
 #[cfg(feature = "runtime")]
 mod value_sizes;
 
+#[cfg(feature = "runtime")]
+pub(crate) use self::connection::OutageLog;
+pub(crate) use self::seal::LOSS_KEY;
 pub use self::{
     codec::{ConnectionId, Presence, Segment, decode, encode},
     generation::{

@@ -17,6 +17,8 @@ use crate::{
 
 /// Releases up to 0.7.0 ignore the keys under `deploy/`.
 const KEY: &str = "deploy/store-seal";
+/// The key of the record of losses (R51).
+pub(crate) const LOSS_KEY: &str = "deploy/loss";
 /// The number of generations that a seal or a process retains.
 const MAX_GENERATIONS: usize = 256;
 

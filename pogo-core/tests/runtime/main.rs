@@ -33,6 +33,7 @@ mod shutdown;
 mod snapshots;
 mod starting;
 mod state;
+mod story;
 mod tasks;
 mod unreachable;
 mod waits;

@@ -78,12 +78,15 @@ async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     );
     let error = refusal("gossip://127.0.0.1:0?sedes=a").await.to_string();
     assert!(
-        error.starts_with("gossip has no parameter \"sedes\"; expected one of: seeds,"),
+        error.starts_with("gossip has no parameter \"sedes\"; did you mean \"seeds\"?"),
         "{error}"
     );
     assert!(matches!(refusal("gossip://0.0.0.0:7946").await, BackendError::Setting { .. }));
     let error = refusal("memory://x?nmae=a").await;
-    assert_eq!(error.to_string(), "memory has no parameter \"nmae\"; expected one of: name");
+    assert_eq!(
+        error.to_string(),
+        "memory has no parameter \"nmae\"; did you mean \"name\"? expected one of: name"
+    );
     assert!(matches!(refusal("memory").await, BackendError::Malformed { .. }));
     assert!(matches!(refusal("memory://x?name=").await, BackendError::Id(_)));
 }

@@ -138,6 +138,11 @@ impl Inspect<'_> {
 
 #[cfg(feature = "runtime")]
 impl Inspect<'_> {
+    /// Returns whether a call has created the child, which may therefore go idle and wake at any time.
+    pub(crate) fn is_on_demand(self, id: &ChildId) -> bool {
+        self.node().children.get(id).is_some_and(|child| child.activation().is_on_demand)
+    }
+
     /// Returns whether this member has read the settings of the others, if they can affect the mode of an entity.
     pub(crate) fn knows_entity_modes(self) -> bool {
         self.has_store() || self.node().session.is_live()

@@ -7,7 +7,7 @@
 //! | `rollout` | The gate for broken releases (R31) |
 //! | `singletons`, `entities`, `mode_changes` | The mode of singletons and entities (R25, R38, R39) |
 //! | `idle_state`, `rollbacks`, `holds` | Idle, lost and replaced states (R32, R9, R41) |
-//! | `snapshot`, `saved_child` | Backups and restores |
+//! | `snapshot`, `saved_child`, `recovery` | Backups and restores |
 //! | `signals` | Notifications without a connection |
 
 pub(super) mod balance;
@@ -17,6 +17,7 @@ pub(super) mod holds;
 pub(super) mod idle_state;
 #[cfg(feature = "runtime")]
 pub(crate) mod mode_changes;
+pub(super) mod recovery;
 mod rollbacks;
 pub(crate) mod rollout;
 pub(super) mod saved_child;

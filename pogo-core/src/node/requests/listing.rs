@@ -49,6 +49,12 @@ impl<'a> Inspect<'a> {
         session.settled_once && !awaits_admission && self.0.context().member_blocker().is_none()
     }
 
+    /// Returns the kind of a child's local run, even if the child has been terminated.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn kind_of_run(self, id: &ChildId) -> Option<&'a Kind> {
+        Some(&self.0.children.get(id)?.local()?.spec().kind)
+    }
+
     /// Returns the backend's health.
     pub const fn health(&self) -> &'a Health {
         &self.0.session.health

@@ -34,7 +34,10 @@ impl Node {
             Ok(SharedKey::Alarm(id)) => self.merge_alarm(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
             Ok(SharedKey::Set(name)) => sets::merge(&mut self.sets, name, record),
-            Ok(SharedKey::Foreign) => Ok(()),
+            Ok(SharedKey::Foreign) => {
+                self.recovery.merge(key, record);
+                Ok(())
+            }
             Err(garbage) => Err(garbage),
         };
 
@@ -263,6 +266,8 @@ impl Node {
     /// Drops the records that a snapshot lacks. If the store lost data, writes them back instead
     /// (R15).
     pub(in crate::node) fn sweep_shared(&mut self, gone: &Gone) {
+        self.sweep_recovery(gone);
+
         // Records that an earlier session began to write back must not be dropped.
         let restored = self.send_queue.write_backs();
         let mut collected = BTreeSet::new();

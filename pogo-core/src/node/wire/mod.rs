@@ -74,7 +74,7 @@ pub(super) enum SharedKey {
     Member(MemberName),
     /// `set/<name>`: the manifest of a declared set (R33).
     Set(SetName),
-    /// [`EPOCH_KEY`], which only snapshots use, or `deploy/<name>`, which only deploys use. The node ignores both.
+    /// [`EPOCH_KEY`], which only snapshots use, or `deploy/<name>`, which deploys and restores use. The node decodes neither.
     Foreign,
 }
 

@@ -606,7 +606,7 @@ impl<B: Backends> Builder<B> {
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
-        let requirements = self.requirements(&*backend.membership, &sets);
+        let requirements = self.requirements(&*backend.membership, &kinds, &sets);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -759,13 +759,20 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    fn requirements(&self, membership: &dyn Membership, sets: &[Arc<DeclaredSet>]) -> Requirements {
+    fn requirements(
+        &self,
+        membership: &dyn Membership,
+        kinds: &Kinds,
+        sets: &[Arc<DeclaredSet>],
+    ) -> Requirements {
         let needs_claim = |mode| matches!(mode, Exclusivity::Strict | Exclusivity::Singleton);
 
         Requirements {
             unmet: self.check_exclusivity(membership, sets).err(),
             needs_claims: self.modes(sets).any(needs_claim),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
+            may_lose_rows: kinds.sharded().next().is_some()
+                && membership.capabilities().claims == Guarantee::BestEffort,
         }
     }
 

@@ -20,7 +20,8 @@ use super::{
     dispatcher::{Action, Dispatcher, reply_after},
     dropped_runs::DroppedRuns,
     monitoring::{
-        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+        problem_log::ProblemLog, slow_failover::SlowFailover, story::Story, wait_log::WaitLog,
+        watchdog::Watchdog,
     },
     quorum_fences::QuorumFences,
     run_table::RunTable,
@@ -74,6 +75,7 @@ pub(super) struct Driver {
     pub(super) dispatcher: Dispatcher,
     pub(super) problems: ProblemLog,
     pub(super) waits: WaitLog,
+    pub(super) story: Story,
     pub(super) watchdog: Watchdog,
     pub(super) slow_failover: SlowFailover,
     /// Whether the session cannot carry calls, and that has not been logged.
@@ -124,6 +126,8 @@ impl Driver {
             tracing::warn!(target: LOG, child = %Escaped(id), "a busy child was interrupted in order to leave");
         }
 
+        self.story.finish(self.node.inspect());
+
         self.dispatcher.ready.send(false);
         self.dispatcher.ready
     }
@@ -132,6 +136,8 @@ impl Driver {
         self.dispatcher.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
         self.problems.flush(now);
+        self.story.note_readiness(now, self.node.inspect());
+        self.story.flush(now, self.node.inspect());
         self.waits.log_if_due(now, self.node.inspect());
 
         let timers = [
@@ -140,6 +146,7 @@ impl Driver {
             self.dropped_runs.next_timer(),
             self.problems.next_flush(),
             self.waits.next_sample(),
+            self.story.next_flush(),
             self.watchdog.next_check(&self.runs),
             self.slow_failover.next_check(),
         ];
@@ -187,7 +194,9 @@ impl Driver {
         match session_input {
             SessionInput::Joined(me) => {
                 self.me = me;
-                self.joined()
+                let stopped = self.joined();
+                self.story.on_rejoined();
+                stopped
             }
             SessionInput::NameTaken => self.handle(Input::NameTaken),
             SessionInput::RejoinFailed(reason) => self.handle(Input::RejoinFailed(reason)),
@@ -431,6 +440,7 @@ impl Driver {
             Output::Event(event) => {
                 self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
                 self.waits.note(now.mono, &event);
+                self.story.note(now.mono, &event, self.node.inspect());
 
                 if self.lacks_listener
                     && matches!(event, crate::node::Event::Member(_))

@@ -16,20 +16,33 @@ pub(in crate::runtime) struct Requirements {
     pub(in crate::runtime) needs_claims: bool,
     /// A member that lacks only a listener still starts, because it may remain alone.
     pub(in crate::runtime) needs_calls: bool,
+    /// Whether the application has sharded entities, and the store may lose writes in a failover.
+    pub(in crate::runtime) may_lose_rows: bool,
 }
 
 impl Requirements {
     /// Joins, unless a requirement is unmet.
     pub(super) async fn join(&mut self, joiner: &Joiner) -> Result<Session, StartError> {
         if let Some(error) = self.unmet.take() {
-            return Err(self.with_others(error.to_string(), joiner).await.unwrap_or(error));
+            let missing = self.missing(joiner).await;
+            return Err(list(Some(error.to_string()), &missing, joiner).unwrap_or(error));
+        }
+
+        // The store refuses sharded entities only after the join, and then names no other setting.
+        if self.may_lose_rows {
+            let missing = self.missing(joiner).await;
+            if missing.iter().any(|setting| matches!(setting, MissingSetting::LosslessRows))
+                && let Some(error) = list(None, &missing, joiner)
+            {
+                return Err(error);
+            }
         }
 
         let result = joiner.first().await;
         if let Err(StartError::Join {
             source: source @ MembershipError::Misconfigured { .. }, ..
         }) = &result
-            && let Some(error) = self.with_others(source.to_string(), joiner).await
+            && let Some(error) = list(Some(source.to_string()), &self.missing(joiner).await, joiner)
         {
             return Err(error);
         }
@@ -37,17 +50,12 @@ impl Requirements {
         result
     }
 
-    /// Returns an error that lists `first` and the other missing settings, if there are any.
-    async fn with_others(&self, first: String, joiner: &Joiner) -> Option<StartError> {
+    /// Returns the settings that the application needs and the URL lacks.
+    async fn missing(&self, joiner: &Joiner) -> Vec<MissingSetting> {
         let Joiner { membership, join, .. } = joiner;
-        let missing = timeout(join.within, membership.missing_settings(join)).await.ok()?;
+        let missing = timeout(join.within, membership.missing_settings(join)).await;
 
-        let needed = missing.iter().filter(|it| self.needs(it)).map(ToString::to_string);
-        let mut problems: Vec<_> = std::iter::once(first).chain(needed).collect();
-        problems.dedup();
-
-        (problems.len() > 1)
-            .then(|| StartError::MissingSettings { backend: membership.name(), problems })
+        missing.into_iter().flatten().filter(|setting| self.needs(setting)).collect()
     }
 
     const fn needs(&self, setting: &MissingSetting) -> bool {
@@ -55,6 +63,17 @@ impl Requirements {
             MissingSetting::Join(_) => true,
             MissingSetting::Epoch => self.needs_claims,
             MissingSetting::Calls => self.needs_calls,
+            MissingSetting::LosslessRows => self.may_lose_rows,
         }
     }
+}
+
+/// Returns an error that lists `first` and the `missing` settings, if these are several problems.
+fn list(first: Option<String>, missing: &[MissingSetting], joiner: &Joiner) -> Option<StartError> {
+    let mut problems: Vec<_> =
+        first.into_iter().chain(missing.iter().map(ToString::to_string)).collect();
+    problems.dedup();
+
+    let backend = joiner.membership.name();
+    (problems.len() > 1).then_some(StartError::MissingSettings { backend, problems })
 }

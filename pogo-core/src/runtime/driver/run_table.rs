@@ -261,7 +261,6 @@ impl RunTable {
     /// Executes a check, or an output for a run that has started. Returns any other output.
     pub(in crate::runtime) fn execute(&mut self, now: Timestamp, output: Output) -> Option<Output> {
         if matches!(output, Output::Rejoin)
-            && self.registry.homes.has_rows()
             && let Some(supervisor) = &self.supervisor
         {
             self.runtime.spawn(loss::record_after_rejoin(supervisor.clone()));

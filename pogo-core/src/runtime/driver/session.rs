@@ -39,6 +39,7 @@ use crate::{
         metrics::histogram::Histogram,
         primitives::seeded_select::{select, some},
     },
+    store::OutageLog,
 };
 
 /// How long a join may take beyond [`Join::within`].
@@ -188,8 +189,11 @@ impl Joiner {
         let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
         let within = self.join.within.max(lease);
 
-        let report = |why: String| {
-            tracing::warn!(target: LOG, backend, %why, "cannot rejoin the cluster; retrying");
+        let mut log = OutageLog::new();
+        let mut report = |why: String, is_permanent: bool| {
+            if log.admits(&why, is_permanent) {
+                tracing::warn!(target: LOG, backend, %why, "cannot rejoin the cluster; retrying");
+            }
 
             // Only a store has a lease.
             if !lease.is_zero() {
@@ -218,8 +222,8 @@ impl Joiner {
                         drop(failures.send(SessionInput::NameTaken));
                     }
                 }
-                Ok(Err(why)) => report(why.to_string()),
-                Err(within) => report(format!("joining timed out after {within:?}")),
+                Ok(Err(why)) => report(why.to_string(), !why.is_retryable()),
+                Err(within) => report(format!("joining timed out after {within:?}"), false),
             }
 
             sleep(backoff.next_delay(self.seed)).await;

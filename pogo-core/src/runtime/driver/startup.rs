@@ -20,7 +20,8 @@ use super::{
     dropped_runs::DroppedRuns,
     event_loop::Driver,
     monitoring::{
-        problem_log::ProblemLog, slow_failover::SlowFailover, wait_log::WaitLog, watchdog::Watchdog,
+        problem_log::ProblemLog, slow_failover::SlowFailover, story::Story, wait_log::WaitLog,
+        watchdog::Watchdog,
     },
     quorum_fences::QuorumFences,
     requirements::Requirements,
@@ -211,6 +212,7 @@ fn assemble(
         commands,
         dispatcher,
         waits: WaitLog::default(),
+        story: Story::default(),
         watchdog: Watchdog::default(),
         lacks_listener: false,
         call_port,

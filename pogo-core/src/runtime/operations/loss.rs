@@ -13,10 +13,9 @@ use crate::{
     mutant::is_mutated,
     record::{Key, Record, Stamp},
     runtime::{handle::supervisor::Supervisor, messages::command::Command},
+    store::LOSS_KEY,
 };
 
-/// The key of the record. Older releases ignore the keys under `deploy/`.
-pub(super) const KEY: &str = "deploy/loss";
 /// The record names this many of the latest losses.
 const REMEMBERED_LOSSES: usize = 16;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -31,6 +30,8 @@ pub(super) enum Consequence {
     Mixed,
     /// They run, but a restore has left out saved entities.
     Incomplete,
+    /// They run, but an operator can no longer choose a fork.
+    LostForks,
     /// They run with what the store has kept.
     #[serde(other)]
     RolledBack,
@@ -113,6 +114,10 @@ impl fmt::Display for DataLoss {
                 "a restore has skipped saved entities, which were created or deleted in the meantime; restore them with \
                  `--id ID --overwrite` if necessary, and then acknowledge the loss"
             }
+            Consequence::LostForks => {
+                "the store has lost forks that were not yet chosen or discarded; restore a snapshot if you need their states, \
+                 and then acknowledge the loss"
+            }
             Consequence::Mixed => {
                 "a restore has combined lost entities with others from another time, so a message can be lost or applied \
                  twice; check rules such as totals, and then acknowledge the loss"
@@ -137,7 +142,7 @@ impl<B> Supervisor<B> {
         self.check_synced().await?;
         self.record_loss().await?;
 
-        let stored = self.get_records(vec![Key::new(KEY)]).await?.pop().flatten();
+        let stored = self.get_records(vec![Key::new(LOSS_KEY)]).await?.pop().flatten();
         let kinds = LossRecord::decode(stored.as_ref()).kinds.into_iter();
         Ok(kinds.map(|(kind, consequence)| DataLoss { kind, consequence }).collect())
     }
@@ -181,6 +186,21 @@ impl<B> Supervisor<B> {
         Ok(())
     }
 
+    /// Records the kinds whose forks the store has lost. The status has reported those forks until now.
+    async fn record_lost_forks(&self) -> Result<(), SnapshotError> {
+        let kinds = self.read(move |node| node.kinds_with_lost_forks()).await?;
+        if kinds.is_empty() {
+            return Ok(());
+        }
+
+        let add = |record: &mut LossRecord| {
+            for kind in &kinds {
+                record.kinds.entry(kind.clone()).or_insert(Consequence::LostForks);
+            }
+        };
+        self.change_loss_record(add).await.map(drop)
+    }
+
     async fn unrecorded_loss(&self, recorded: Option<Loss>) -> Result<Option<Loss>, SnapshotError> {
         let response = self.ask_rows(RowRequest::Loss { recorded }).await?;
         if let RowResponse::Loss(loss) = response { Ok(loss) } else { Err(mismatch()) }
@@ -217,7 +237,8 @@ impl<B> Supervisor<B> {
     }
 
     async fn read_loss_record(&self) -> Result<(Option<Stamp>, LossRecord), SnapshotError> {
-        let stored = self.retrying(|| self.get_records(vec![Key::new(KEY)])).await?.pop().flatten();
+        let stored =
+            self.retrying(|| self.get_records(vec![Key::new(LOSS_KEY)])).await?.pop().flatten();
         Ok((stored.as_ref().map(|record| record.stamp), LossRecord::decode(stored.as_ref())))
     }
 
@@ -232,7 +253,9 @@ impl<B> Supervisor<B> {
             change(&mut after);
 
             let value = Bytes::from(serde_json::to_vec(&after).unwrap_or_default());
-            if after == before || self.replace_record(Key::new(KEY), stamp, Some(value)).await? {
+            if after == before
+                || self.replace_record(Key::new(LOSS_KEY), stamp, Some(value)).await?
+            {
                 return Ok(before);
             }
         }
@@ -243,7 +266,8 @@ impl<B> Supervisor<B> {
 pub(in crate::runtime) async fn record_after_rejoin(member: Supervisor<()>) {
     let record = || async {
         member.check_synced().await?;
-        member.record_loss().await
+        member.record_loss().await?;
+        member.record_lost_forks().await
     };
 
     while let Err(SnapshotError::Backend(error)) = member.retrying(record).await {

@@ -61,7 +61,8 @@ async fn maintain<S: SessionRequests>(
                 return shared.emit(Event::Evicted);
             };
             let reason = error.to_string();
-            if outage.tell(&reason) {
+            outage.tell(&reason);
+            if outage.should_log(&reason, !error.is_retryable()) {
                 let message = "the store is unavailable; retrying";
                 S::log(LogLine { level: Level::WARN, member, message, reason: Some(&reason) });
             }

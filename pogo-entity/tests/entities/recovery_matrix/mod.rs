@@ -87,6 +87,29 @@ fn fork_with_the_only_checkpoint_of_an_entity_is_reported_and_keeps_the_backup()
 }
 
 #[test]
+fn fork_that_a_second_loss_has_removed_is_still_reported() {
+    let mut site = Site::start(Case::plain(Procedure::EverythingOnAStore, Homes::Children));
+    site.replace_cluster(&MEMBERS);
+
+    let deposit = site.account(DORMANT).book(site.member(), 1, None);
+    site.finish(deposit).unwrap();
+    assert!(site.restore_backup());
+
+    site.interrupt(Interruption::SecondLoss);
+    let problems = site.judge().problems;
+    assert!(problems.iter().any(|problem| problem.contains("has lost forks")), "{problems:?}");
+}
+
+#[test]
+fn seal_outlasts_a_second_loss() {
+    run(Case {
+        interruption: Some((Interruption::SecondLoss, 69)),
+        has_old_member: true,
+        ..Case::plain(Procedure::EverythingOnAStore, Homes::Children)
+    });
+}
+
+#[test]
 fn old_member_does_not_undo_a_restore() {
     run(Case { has_old_member: true, ..Case::plain(Procedure::EverythingOnAStore, Homes::Both) });
 }

@@ -17,6 +17,7 @@ mod sharded;
 #[cfg(target_os = "linux")]
 mod sharded_bench;
 mod shared_pool;
+mod story;
 mod tables;
 mod urls;
 mod visibility;

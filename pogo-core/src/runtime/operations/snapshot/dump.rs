@@ -23,11 +23,10 @@ use crate::{
     },
     record::Record,
     runtime::{
-        error::Stopped,
-        handle::supervisor::Supervisor,
-        messages::command::Command,
-        operations::loss::{self, LossRecord},
+        error::Stopped, handle::supervisor::Supervisor, messages::command::Command,
+        operations::loss::LossRecord,
     },
+    store::LOSS_KEY,
 };
 
 /// How often a dump is begun before the save reads one child after another.
@@ -209,7 +208,7 @@ impl Pages {
                 Some(SavedKey::Set(name)) => {
                     set(&mut self.sets, name, record.filter(|it| it.value.is_some()));
                 }
-                None if key.as_str() == loss::KEY => {
+                None if key.as_str() == LOSS_KEY => {
                     self.has_loss = !LossRecord::decode(record.as_ref()).kinds.is_empty();
                 }
                 None if key.as_str() == marker::KEY => {
