@@ -27,6 +27,8 @@ tests:
         values: 0+1x30
       - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="delayed"}'
         values: 0+1x30
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="missed"}'
+        values: 0x30
     promql_expr_test:
       - expr: &firing sum without (alertstate, job, severity) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -240,6 +242,26 @@ tests:
           - {labels: '{alertname="PogoScheduleFailed", instance="a"}', value: 1}
           - {labels: '{alertname="PogoScheduleFailed", instance="b"}', value: 1}
       - {expr: *firing, eval_time: 63m, exp_samples: []}
+
+  - name: scheduled runs are missed, also before the first scrape of a new member
+    interval: 1m
+    input_series:
+      - *member
+      # A failed scrape must not make the count look new an hour later.
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="missed"}'
+        values: 0 0 1x7 stale 1x70
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="b", outcome="missed"}'
+        values: _ _ 3x80
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="PogoScheduleMissed", instance="a"}', value: 1}
+          - {labels: '{alertname="PogoScheduleMissed", instance="b"}', value: 1}
+      - {expr: *firing, eval_time: 63m, exp_samples: []}
+      - {expr: *firing, eval_time: 65m, exp_samples: []}
+      - {expr: *firing, eval_time: 70m, exp_samples: []}
 
   - name: a one-off job fails
     interval: 1m

@@ -131,7 +131,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Scheduled runs on {{ $labels.instance }} failed or were interrupted within the last hour"
-          description: "The agent's log names the job. `pogo history ID` shows its runs and the output of the last failure."
+          description: "The member's log names the job. `pogo history ID` shows its runs and the output of the last failure."
+
+      - alert: PogoScheduleMissed
+        # After an outage, a new member counts the missed runs before its first scrape, so its series does not increase.
+        expr: >-
+          sum by (job, instance) (
+            increase(pogo_schedule_runs_total{outcome="missed"}[1h]) > 0
+            or pogo_schedule_runs_total{outcome="missed"}
+            unless last_over_time(pogo_schedule_runs_total{outcome="missed"}[5m] offset 55m)
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} skipped scheduled runs that could not start in time, within the last hour"
+          description: >-
+            The job was paused, or had no member or backend. The member's log names the job, and `pogo history ID` shows
+            the due times and the cause. `pogo trigger ID` runs the job now.
 
       - alert: PogoJobFailed
         expr: sum by (job, instance) (increase(pogo_jobs_failed_total[1h])) > 0

@@ -1,4 +1,4 @@
-//! Performs the I/O for the [`Machine`]: timers, checkpoints, the job, logs and status.
+//! Performs the I/O for the [`Machine`]: timers, checkpoints, the job, logs, metrics and status.
 
 use std::{
     future::pending,
@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
-    runtime::{BusyGuard, ChildContext, Exit},
+    runtime::{BusyGuard, ChildContext, Exit, internal::schedule_meter},
 };
 use tokio::{
     sync::watch,
@@ -20,6 +20,7 @@ use tokio::{
 use crate::{
     Outcome, Run, RunRecord, Schedule, ScheduleState,
     machine::{End, Machine, Now, Status},
+    metrics,
     record::{from_millis, rfc3339, to_millis},
 };
 
@@ -179,10 +180,13 @@ impl Driver<'_> {
         self.machine.finish(end, output.unwrap_or_default());
     }
 
-    /// Logs the changes of runs, and publishes the status and health if they have changed.
+    /// Logs and counts the changes of runs, and publishes the status and health if they have changed.
     fn report(&mut self) {
         for run in self.machine.events.drain(..) {
             log(self.cx, &run);
+            if let Ok(member) = self.cx.supervisor() {
+                metrics::record(schedule_meter(&member), &run, self.schedule.planned_start(&run));
+            }
             (self.schedule.observer)(&run);
         }
         let current =

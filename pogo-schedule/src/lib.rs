@@ -42,6 +42,7 @@ mod client;
 mod cron;
 mod driver;
 mod machine;
+mod metrics;
 mod record;
 mod run;
 mod schedule;

@@ -179,8 +179,14 @@ impl Schedule {
         Self { offset: Duration::from_millis(millis), ..self.clone() }
     }
 
-    /// Sets a function that is called when a run is delayed, is skipped, starts or ends, for example
-    /// to update metrics. It must not block.
+    /// Returns when `run` should start, which is its due time plus the jitter.
+    pub(crate) fn planned_start(&self, run: &RunRecord) -> SystemTime {
+        if run.trigger.is_some() { run.due } else { run.due + self.offset }
+    }
+
+    /// Sets a function that is called when a run is delayed, is skipped, starts or ends. It must not block.
+    ///
+    /// The member's metric `pogo_schedule_runs_total` already counts the runs of all jobs together.
     pub fn observe(self, observer: impl Fn(&RunRecord) + Send + Sync + 'static) -> Self {
         Self { observer: Arc::new(observer), ..self }
     }

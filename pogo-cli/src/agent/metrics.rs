@@ -1,28 +1,20 @@
-//! Agent metrics beyond the supervisor's own: service monitors, schedules and network traffic.
+//! Agent metrics beyond the supervisor's own: service monitors and network traffic.
 
 use std::sync::{Arc, OnceLock};
 
 use pogo::{Supervisor, http::Figures};
-use pogo_core::runtime::{MetricKind, MetricsRegistry};
+use pogo_core::runtime::MetricsRegistry;
 
-use crate::kinds::{
-    command::{Command, ScheduleMetrics},
-    service_monitor::{Board, register_metrics},
-};
+use crate::kinds::service_monitor::{Board, register_metrics};
 
 /// The sources of the agent's extra metrics. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AgentMetrics {
     pub(super) board: Board,
-    punctuality: ScheduleMetrics,
     supervisor: Arc<OnceLock<Supervisor>>,
 }
 
 impl AgentMetrics {
-    pub(super) fn new(programs: &Command) -> Self {
-        Self { punctuality: programs.punctuality(), ..Self::default() }
-    }
-
     /// Attaches the supervisor once it has started.
     pub(super) fn open(&self, supervisor: Supervisor) {
         // An agent only ever has one supervisor.
@@ -43,17 +35,6 @@ impl AgentMetrics {
         if let Some(supervisor) = self.supervisor.get() {
             register_metrics(&registry, &self.board, supervisor).await;
         }
-        register_schedules(&registry, &self.punctuality);
         registry
     }
-}
-
-fn register_schedules(registry: &MetricsRegistry, schedules: &ScheduleMetrics) {
-    let name = "pogo_schedule_runs_total";
-    let help = "Scheduled runs on this member, by outcome.";
-    let tally = schedules.read();
-    let series = schedules.outcomes().map(|(outcome, count)| ([outcome], count));
-    registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);
-    let help = "Delay between the scheduled and actual start of a run.";
-    registry.add_histogram("pogo_schedule_delay_seconds", help, &tally.delays);
 }

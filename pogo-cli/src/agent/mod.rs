@@ -218,7 +218,7 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
     let Prepared { settings, mut http, spans, listener, address } = prepared;
     let policy = SharedPolicy::new(settings.command.clone());
     let programs = Command::with_policy(policy.clone(), http.output.clone());
-    let metrics = AgentMetrics::new(&programs);
+    let metrics = AgentMetrics::default();
     let board = metrics.board.clone();
     http.metrics = Some(metrics.to_callback());
     let scheme = scheme(&http);

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use super::{
     Machine,
-    queue::{MAX_COUNTED, MILLISECOND, is_scheduled},
+    queue::{MAX_COUNTED, MILLISECOND, MISSED, is_scheduled},
 };
 use crate::{
     Missed, RunRecord,
@@ -49,7 +49,7 @@ impl Machine<'_> {
         };
         let (to_skip, to_queue) = owed.split_at(skipped);
 
-        let reason = format!("missed: {}", self.cause_of_delay(limit));
+        let reason = format!("{MISSED}: {}", self.cause_of_delay(limit));
         if missed > 0 {
             self.skip_pending(|it| is_scheduled(it) && it.run.due <= limit, &reason);
         }

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use pogo_core::{id::MemberName, spec::Shutdown};
 
-pub(crate) use self::status::Status;
+pub(crate) use self::{queue::is_missed, status::Status};
 use crate::{
     Outcome, RunRecord, Schedule, ScheduleState,
     record::{from_millis, shorten, to_millis},

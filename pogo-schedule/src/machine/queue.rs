@@ -20,6 +20,8 @@ pub(super) const MAX_COUNTED: usize = 10_000;
 /// The number of withdrawn triggers that are remembered. A successor may still see them as raised.
 const REMEMBERED_TRIGGERS: usize = 16;
 
+/// The reason of every missed run begins with this word.
+pub(super) const MISSED: &str = "missed";
 pub(super) const STORE_UNAVAILABLE: &str = "the backend is not storing checkpoints";
 const STILL_RUNNING: &str = "the previous run is still active";
 const ALREADY_STARTED: &str = "the clock was set back, and this due time has already run";
@@ -71,12 +73,14 @@ impl Machine<'_> {
         if let Some(oldest) =
             oldest.filter(|it| missed.is_some() || (has_expired && it.run.due <= limit))
         {
-            let reason =
-                format!("missed: {}", self.cause_of_delay(self.planned_start(&oldest.run)));
+            let reason = format!(
+                "{MISSED}: {}",
+                self.cause_of_delay(self.schedule.planned_start(&oldest.run))
+            );
             self.skip_pending(|it| is_scheduled(it) && it.run.due <= limit, &reason);
         }
         let Some(first) = missed else { return false };
-        let reason = format!("missed: {}", self.cause_of_delay(first + self.schedule.offset));
+        let reason = format!("{MISSED}: {}", self.cause_of_delay(first + self.schedule.offset));
         if skips {
             self.skip_until(limit, &reason);
         } else if let Some(latest) = self.schedule.cron.before(limit) {
@@ -198,7 +202,7 @@ impl Machine<'_> {
 
     /// Reports a run as delayed, at most once. Returns whether it did.
     fn mark_delay(&mut self, Pending { run, origin, .. }: &mut Pending) -> bool {
-        let start = self.planned_start(run);
+        let start = self.schedule.planned_start(run);
         let reason = match origin {
             _ if run.delayed.is_some() => return false,
             Origin::Retry => "an earlier attempt was interrupted",
@@ -219,10 +223,6 @@ impl Machine<'_> {
         true
     }
 
-    fn planned_start(&self, run: &RunRecord) -> SystemTime {
-        if run.trigger.is_some() { run.due } else { run.due + self.schedule.offset }
-    }
-
     pub(super) fn cause_of_delay(&self, due: SystemTime) -> &'static str {
         if due <= self.resumed_at {
             "the job was paused, moving or without a member that could run it"
@@ -237,4 +237,9 @@ impl Machine<'_> {
 /// Returns whether the policy for missed runs applies. Triggered and repeated runs are never missed.
 pub(super) const fn is_scheduled(pending: &Pending) -> bool {
     matches!(pending.origin, Origin::Due | Origin::Overlap)
+}
+
+/// Returns whether the policy for missed runs is the cause of a skipped run.
+pub(crate) fn is_missed(run: &RunRecord) -> bool {
+    run.reason.as_deref().is_some_and(|reason| reason.starts_with(MISSED))
 }

@@ -1,8 +1,12 @@
 //! History and triggers between real supervisors.
 
 use std::{
-    sync::{Arc, Mutex, mpsc},
-    time::Duration,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc,
+    },
+    time::{Duration, UNIX_EPOCH},
 };
 
 use pogo_core::{
@@ -17,7 +21,8 @@ use tokio::{
 };
 
 use crate::{
-    BuilderExt, JobError, Outcome, Run, Schedule, ScheduleState, history, record::from_millis,
+    BuilderExt, JobError, Outcome, Run, Schedule, ScheduleState, history,
+    record::{from_millis, to_millis},
     trigger,
 };
 
@@ -171,6 +176,42 @@ async fn trigger_of_a_cron_function_waits_for_its_last_attempt() {
 
     assert_eq!(run.outcome, Outcome::Succeeded);
     assert_eq!(history(&member, &id).await.unwrap().totals[&Outcome::Failed], 2);
+}
+
+#[tokio::test]
+async fn member_exports_the_runs_of_a_cron_function_and_the_missed_ones() {
+    const HOUR_MS: u64 = 3_600_000;
+    let millis = Arc::new(AtomicU64::new(HOUR_MS / 2));
+    let clock = Arc::clone(&millis);
+    let (sender, mut outcomes) = unbounded_channel();
+    let schedule = Schedule::new("@hourly")
+        .unwrap()
+        .jitter(WITHIN * 10)
+        .clock(move || from_millis(clock.load(Relaxed)))
+        .observe(move |run| sender.send(run.outcome).unwrap());
+    let jitter = schedule.for_child(&"digest".parse().unwrap()).offset;
+
+    let builder = Member::builder("jobs").backend("memory://schedule-metrics");
+    let member = builder.cron("digest", schedule, |_| async {}).start().await.unwrap();
+    let id = "digest".parse().unwrap();
+    member.wait_running(&id, WITHIN).await.unwrap();
+    let before = member.metrics().await.unwrap().to_string();
+    assert!(before.contains("pogo_schedule_runs_total{outcome=\"missed\"} 0\n"), "{before}");
+
+    // Three runs are owed, and the last one catches up. The restart makes the scheduler read the clock at once.
+    millis.store(3 * HOUR_MS + to_millis(UNIX_EPOCH + jitter + WITHIN), Relaxed);
+    member.restart_child(&id).await.unwrap();
+    while timeout(WITHIN, outcomes.recv()).await.unwrap() != Some(Outcome::Succeeded) {}
+
+    let after = member.metrics().await.unwrap().to_string();
+    for line in [
+        "pogo_schedule_runs_total{outcome=\"ok\"} 1",
+        "pogo_schedule_runs_total{outcome=\"skipped\"} 2",
+        "pogo_schedule_runs_total{outcome=\"missed\"} 2",
+        "pogo_schedule_delay_seconds_sum 60",
+    ] {
+        assert!(after.lines().any(|exported| exported == line), "{line} is not in {after}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

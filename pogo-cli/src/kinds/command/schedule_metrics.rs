@@ -1,9 +1,6 @@
-//! Counts the scheduled runs on this member.
+//! The statistics that `Command::punctuality` returns. The supervisor has its own counters for `/metrics`.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pogo::{
     Histogram,
@@ -12,13 +9,7 @@ use pogo::{
 
 /// A shared handle to the metrics of this member's scheduled runs. Cloning it is cheap.
 #[derive(Debug, Clone, Default)]
-pub struct ScheduleMetrics(Arc<Mutex<Counters>>);
-
-#[derive(Debug, Default)]
-struct Counters {
-    delays: Histogram,
-    outcomes: BTreeMap<Outcome, u64>,
-}
+pub struct ScheduleMetrics(Arc<Mutex<Tally>>);
 
 /// Statistics of scheduled runs since the member started.
 #[derive(Debug, Clone, Default)]
@@ -36,33 +27,23 @@ pub struct Tally {
 impl ScheduleMetrics {
     /// Returns a snapshot of the statistics.
     pub fn read(&self) -> Tally {
-        let [ok, failed, skipped, ..] = self.outcomes().map(|(_, count)| count);
-        Tally { delays: self.lock().delays.clone(), ok, failed, skipped }
-    }
-
-    /// Returns the number of runs for each `outcome` label. As in 0.1.0, `failed` includes timeouts.
-    pub(crate) fn outcomes(&self) -> [(&'static str, u64); 6] {
-        let counters = self.lock();
-        let count = |outcome: Outcome| counters.outcomes.get(&outcome).copied().unwrap_or_default();
-        [
-            ("ok", count(Outcome::Succeeded)),
-            ("failed", count(Outcome::Failed) + count(Outcome::TimedOut)),
-            ("skipped", count(Outcome::Skipped)),
-            ("timed_out", count(Outcome::TimedOut)),
-            ("interrupted", count(Outcome::Interrupted)),
-            ("delayed", count(Outcome::Delayed)),
-        ]
+        self.lock().clone()
     }
 
     pub(super) fn count(&self, run: &RunRecord) {
-        let mut counters = self.lock();
-        *counters.outcomes.entry(run.outcome).or_default() += run.count;
-        if let (Outcome::Running, Some(began)) = (run.outcome, run.began) {
-            counters.delays.take(began.duration_since(run.due).unwrap_or_default());
+        let mut tally = self.lock();
+        match (run.outcome, run.began) {
+            (Outcome::Running, Some(began)) => {
+                tally.delays.take(began.duration_since(run.due).unwrap_or_default());
+            }
+            (Outcome::Succeeded, _) => tally.ok += run.count,
+            (Outcome::Failed | Outcome::TimedOut, _) => tally.failed += run.count,
+            (Outcome::Skipped, _) => tally.skipped += run.count,
+            _ => {}
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Counters> {
+    fn lock(&self) -> MutexGuard<'_, Tally> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

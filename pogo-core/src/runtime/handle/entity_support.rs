@@ -21,7 +21,10 @@ use crate::{
     runtime::{
         child::alarm::system_time,
         error::Stopped,
-        metrics::entities::{EntityMeters, RunMeter, activity::KindActivity},
+        metrics::{
+            entities::{EntityMeters, RunMeter, activity::KindActivity},
+            schedules::ScheduleMeter,
+        },
     },
     spec::Shutdown,
 };
@@ -38,6 +41,7 @@ pub(in crate::runtime) struct SharedFacts {
     /// The number of holds that this member has requested (R41).
     pub(in crate::runtime) holds: AtomicU64,
     pub(super) meters: EntityMeters,
+    pub(in crate::runtime) schedules: ScheduleMeter,
     extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }
 

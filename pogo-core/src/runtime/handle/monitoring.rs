@@ -29,6 +29,7 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn metrics(&self) -> Result<Metrics, Stopped> {
         let mut metrics = self.inner.ask(Command::Metrics).await?;
+        metrics.schedules = self.inner.facts.schedules.totals();
         metrics.entities = self.inner.facts.meters.totals(Instant::now());
         // Prometheus misses the first increase of a series that does not begin at zero.
         for (kind, handlers) in self.inner.kinds.metric_labels() {

@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use tokio::time::Instant;
 
-pub use super::messages::advice::{explain_failure, is_routine};
 use super::{
     builder::Builder,
     child::{
@@ -25,6 +24,10 @@ use super::{
     error::{StartError, Stopped},
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
     operations::{list_sources, polled_list::Poller, reachability, removed_kinds},
+};
+pub use super::{
+    messages::advice::{explain_failure, is_routine},
+    metrics::schedules::{OutcomeLabel, ScheduleMeter},
 };
 pub use crate::node::features::{
     rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
@@ -93,6 +96,11 @@ pub const fn with_metric_labels(
 ) -> EntitySettings {
     settings.metric_labels = Some(labels);
     settings
+}
+
+/// Returns the meter for the scheduled runs on `member`.
+pub fn schedule_meter(member: &Supervisor<()>) -> &ScheduleMeter {
+    &member.inner.facts.schedules
 }
 
 /// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request, or to `None` if

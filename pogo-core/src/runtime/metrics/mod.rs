@@ -1,10 +1,11 @@
 //! A member's metrics, and their Prometheus encoding.
 //!
-//! These are plain values that any thread may use. `driver::monitoring`, `calls::counter` and the runs of entities fill them in.
+//! These are plain values that any thread may use. `driver::monitoring`, `calls::counter`, entities and schedules fill them in.
 
 pub(super) mod entities;
 pub(super) mod histogram;
 pub(super) mod registry;
+pub(super) mod schedules;
 
 use std::{collections::BTreeMap, fmt};
 
@@ -15,6 +16,7 @@ use self::{
         MetricKind::{Counter, Gauge},
         MetricsRegistry,
     },
+    schedules::ScheduleTotals,
 };
 use crate::{
     id::MemberName,
@@ -84,6 +86,8 @@ pub struct Metrics {
     pub blocked_names: Vec<MemberName>,
     /// The totals of each kind of entity that has run on this member.
     pub(super) entities: BTreeMap<&'static str, KindTotals>,
+    /// The runs of scheduled jobs on this member.
+    pub(super) schedules: ScheduleTotals,
 }
 
 /// The calls and casts that one member has sent to the children of one kind.
@@ -126,6 +130,7 @@ impl Metrics {
         let help = "Duration of the calls and casts that this member has sent.";
         registry.add_histograms("pogo_call_seconds", help, ["kind"], latencies);
         entities::totals::register(registry, &self.entities);
+        self.schedules.register(registry);
     }
 
     fn register_gauges(&self, registry: &MetricsRegistry) {
