@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test]
     async fn order_expires_after_a_declined_payment() -> Exit {
         let pool = PgPool::connect_lazy("postgres://localhost/unused")?; // never connects
-        let mut cx = TestContext::new("17", pool)?;
+        let mut cx = TestContext::named("17", pool)?;
         let mut order = Order::default();
 
         assert_eq!(order.add(250, &mut cx), Ok(250));

@@ -23,9 +23,9 @@
 //! }
 //!
 //! # #[tokio::main]
-//! # async fn main() -> pogo_core::runtime::Exit {
+//! # async fn main() -> anyhow::Result<()> {
 //! let mut session = Session;
-//! let mut cx = TestContext::new("ada", ())?;
+//! let mut cx = TestContext::named("ada", ())?;
 //! session.touch(&mut cx);
 //! assert_eq!(cx.alarm_time(), Some(cx.now() + Duration::from_secs(60)));
 //! cx.run_alarm(&mut session).await?;
@@ -40,6 +40,7 @@
 use std::{
     fmt,
     future::pending,
+    marker::PhantomData,
     mem,
     ops::{Deref, DerefMut},
     sync::Arc,
@@ -68,14 +69,37 @@ use crate::{
 /// The start of the year 2030.
 const START: Duration = Duration::from_secs(1_893_456_000);
 
+/// An error of a [`TestContext`], or of a handler or effect that it has run.
+///
+/// It implements [`Error`](std::error::Error), so `?` converts it to `anyhow::Error` as well as to a [`ChildError`].
+#[derive(thiserror::Error)]
+#[error(transparent)]
+pub struct TestError(#[from] ChildError);
+
+impl TestError {
+    /// Returns the original error, for example to downcast the error of an alarm handler.
+    pub fn into_inner(self) -> ChildError {
+        self.0
+    }
+}
+
+impl fmt::Debug for TestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
 /// A [`Context`] for tests, to which it dereferences. See the [module](self) for an example.
 ///
 /// Its clock begins at the start of 2030, and moves only if the test says so. Its [supervisor](Context::supervisor) has stopped:
 /// it creates references for messages, but awaiting a call returns an error.
-pub struct TestContext<E: Entity> {
+///
+/// `X` is the error type of its methods: [`TestError`] after [`named`](Self::named), and [`ChildError`] after [`new`](Self::new).
+pub struct TestContext<E: Entity, X = ChildError> {
     cx: Context<E>,
     /// The number of items that have been taken from the outbox.
     items: u128,
+    error: PhantomData<fn() -> X>,
 }
 
 impl<E: Entity> TestContext<E> {
@@ -83,12 +107,30 @@ impl<E: Entity> TestContext<E> {
     ///
     /// # Errors
     /// Returns an error if [`Entity::named`] refuses the name.
+    pub fn named(
+        name: impl fmt::Display,
+        shared: E::Shared,
+    ) -> Result<TestContext<E, TestError>, TestError> {
+        Ok(TestContext::create(name, shared)?)
+    }
+
+    /// Like [`named`](Self::named), but all errors are boxed. `?` cannot convert those to `anyhow::Error`.
+    ///
+    /// # Errors
+    /// Returns an error if [`Entity::named`] refuses the name.
     pub fn new(name: impl fmt::Display, shared: E::Shared) -> Result<Self, ChildError> {
+        Self::create(name, shared)
+    }
+}
+
+impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
+    fn create(name: impl fmt::Display, shared: E::Shared) -> Result<Self, ChildError> {
         let supervisor = stopped_supervisor()?;
         let id = E::named(&supervisor, name)?.id().clone();
         let host = Host::Test { id, now: UNIX_EPOCH + START };
         let scope = Scope { host, supervisor, changes: Changes::default() };
-        Ok(Self { cx: Context { scope, definition: Definition::new(shared) }, items: 0 })
+        let cx = Context { scope, definition: Definition::new(shared) };
+        Ok(Self { cx, items: 0, error: PhantomData })
     }
 
     /// Sets the time. This does not run an alarm that becomes due.
@@ -112,23 +154,25 @@ impl<E: Entity> TestContext<E> {
     ///
     /// # Errors
     /// Returns the handler's error, or an error if no alarm is set. A deleted entity has no alarm.
-    pub async fn run_alarm(&mut self, state: &mut E) -> Exit {
-        let due = self.alarm_time().filter(|_| !self.is_deleted()).ok_or("no alarm is set")?;
+    pub async fn run_alarm(&mut self, state: &mut E) -> Result<(), X> {
+        let alarm = self.alarm_time().filter(|_| !self.is_deleted());
+        let due = alarm.ok_or_else(|| ChildError::from("no alarm is set"))?;
+
         self.set_now(self.now().max(due));
         self.cancel_alarm();
-        state.alarm(&mut self.cx).await
+        Ok(state.alarm(&mut self.cx).await?)
     }
 
     /// Removes and returns the messages and effects that methods have added, oldest first.
     ///
     /// # Errors
     /// Returns an error if an item is invalid, such as a message with a key. In a cluster, that fails its method.
-    pub fn take_outbox(&mut self) -> Result<Vec<OutboxItem>, ChildError> {
+    pub fn take_outbox(&mut self) -> Result<Vec<OutboxItem<X>>, X> {
         let mut items = Vec::new();
         for outgoing in mem::take(&mut self.cx.scope.changes.outgoing) {
-            let (to, item) = outgoing.map_err(|it| it.reason)?;
+            let (to, item) = outgoing.map_err(|failure| ChildError::from(failure.reason))?;
             self.items += 1;
-            items.push(OutboxItem { to, item, id: UniqueId(self.items) });
+            items.push(OutboxItem { to, item, id: UniqueId(self.items), error: PhantomData });
         }
         Ok(items)
     }
@@ -137,8 +181,12 @@ impl<E: Entity> TestContext<E> {
     ///
     /// # Errors
     /// Returns an error if the effect fails, if its result is not an `R`, or if the item is a message.
-    pub async fn run_effect<R: Json>(&self, effect: &OutboxItem) -> Result<R, ChildError> {
-        let OutboxItem { to, item, id } = effect;
+    pub async fn run_effect<R: Json>(&self, effect: &OutboxItem<X>) -> Result<R, X> {
+        Ok(self.attempt_effect(effect).await?)
+    }
+
+    async fn attempt_effect<R: Json>(&self, effect: &OutboxItem<X>) -> Result<R, ChildError> {
+        let OutboxItem { to, item, id, .. } = effect;
         let now = Time::from(self.now());
         let cx = EffectContext {
             id: EffectId(*id),
@@ -163,10 +211,14 @@ impl<E: Entity> TestContext<E> {
     pub async fn handle_result<T: Json>(
         &mut self,
         state: &mut E,
-        item: &OutboxItem,
+        item: &OutboxItem<X>,
         result: T,
-    ) -> Exit {
-        let then = item.item.then.as_ref().ok_or("the item has no result handler")?;
+    ) -> Result<(), X> {
+        Ok(self.run_result_handler(state, &item.item, result).await?)
+    }
+
+    async fn run_result_handler<T: Json>(&mut self, state: &mut E, item: &Item, result: T) -> Exit {
+        let then = item.then.as_ref().ok_or("the item has no result handler")?;
         let kind = Arc::clone(&self.cx.definition);
         let handler = kind.table().handler(&then.name).ok_or("the item is of another kind")?;
         let code = kind.handlers.methods.get(handler.index).ok_or("the handler has no code")?;
@@ -182,7 +234,7 @@ impl<E: Entity> TestContext<E> {
     }
 }
 
-impl<E: Entity> Deref for TestContext<E> {
+impl<E: Entity, X> Deref for TestContext<E, X> {
     type Target = Context<E>;
 
     fn deref(&self) -> &Context<E> {
@@ -190,27 +242,27 @@ impl<E: Entity> Deref for TestContext<E> {
     }
 }
 
-impl<E: Entity> DerefMut for TestContext<E> {
+impl<E: Entity, X> DerefMut for TestContext<E, X> {
     fn deref_mut(&mut self) -> &mut Context<E> {
         &mut self.cx
     }
 }
 
-impl<E: Entity> fmt::Debug for TestContext<E> {
+impl<E: Entity, X> fmt::Debug for TestContext<E, X> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TestContext").field("id", self.id()).finish_non_exhaustive()
     }
 }
 
-/// A message or an effect that a method has added to the outbox of a [`TestContext`].
-#[derive(Clone)]
-pub struct OutboxItem {
+/// A message or an effect that a method has added to the outbox of a [`TestContext`]. `X` is that context's error type.
+pub struct OutboxItem<X = ChildError> {
     to: Target,
     item: Item,
     id: UniqueId,
+    error: PhantomData<fn() -> X>,
 }
 
-impl OutboxItem {
+impl<X> OutboxItem<X> {
     /// Returns the receiver of a message, or `None` for an effect.
     pub const fn receiver(&self) -> Option<&ChildId> {
         if let Target::Entity { id, .. } = &self.to { Some(id) } else { None }
@@ -225,14 +277,20 @@ impl OutboxItem {
     ///
     /// # Errors
     /// Returns an error if they have another type.
-    pub fn args<A: Json>(&self) -> Result<A, ChildError> {
-        Ok(json::decode(&self.item.args)?)
+    pub fn args<A: Json>(&self) -> Result<A, X>
+    where
+        X: From<ChildError>,
+    {
+        Ok(json::decode(&self.item.args).map_err(ChildError::from)?)
     }
 
     /// Returns whether this is a message with the receiver, the handler and the arguments of `call`, such as `bob.credit(5)`.
     ///
     /// Arguments are compared as JSON, so two equal `HashSet`s can differ.
-    pub fn is_message<'a, T: Entity, R, X>(&self, call: impl IntoMessage<'a, T, R, X>) -> bool {
+    pub fn is_message<'a, T: Entity, R, Rejection>(
+        &self,
+        call: impl IntoMessage<'a, T, R, Rejection>,
+    ) -> bool {
         let json = |it: &RawValue| canonical(it).unwrap_or_else(|_| it.get().to_owned());
         call.into().raw.into_message().is_ok_and(|(to, item)| {
             matches!(to, Target::Entity { id, .. } if Some(&id) == self.receiver())
@@ -242,7 +300,13 @@ impl OutboxItem {
     }
 }
 
-impl fmt::Debug for OutboxItem {
+impl<X> Clone for OutboxItem<X> {
+    fn clone(&self) -> Self {
+        Self { to: self.to.clone(), item: self.item.clone(), id: self.id, error: PhantomData }
+    }
+}
+
+impl<X> fmt::Debug for OutboxItem<X> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OutboxItem")
             .field("receiver", &self.receiver())

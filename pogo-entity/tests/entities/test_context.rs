@@ -1,6 +1,9 @@
 //! Testing methods without a cluster. The examples `wallet` and `webhooks` show the ordinary use.
 
-use std::{sync::Arc, time::UNIX_EPOCH};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use pogo_entity::{Cause, Context, Delivery, Entity, testing::TestContext};
 use serde::{Deserialize, Serialize};
@@ -62,6 +65,23 @@ async fn call_of_another_entity_fails_without_a_retry() {
     let other = Purse::named(context().supervisor(), "b").unwrap();
     let error = other.write(Purse::act, Act::Add(1)).await.unwrap_err();
     assert_eq!((error.cause(), error.is_retryable()), (Some(Cause::Unavailable), false));
+}
+
+#[tokio::test]
+async fn question_mark_converts_every_error_to_anyhow() -> anyhow::Result<()> {
+    let mut cx = TestContext::<Purse>::named("a", Arc::default())?;
+    let mut purse = Purse::default();
+    purse.act(Act::Charge(Duration::ZERO), &mut cx).await.map_err(anyhow::Error::msg)?;
+
+    let charge = cx.take_outbox()?.remove(0);
+    assert_eq!(charge.args::<Duration>()?, Duration::ZERO);
+    let result: Delivery<String, String> = cx.run_effect(&charge).await?;
+    cx.handle_result(&mut purse, &charge, result).await?;
+    assert_eq!(purse.results, [Ok("charged".to_owned())]);
+
+    let error = anyhow::Error::from(cx.run_alarm(&mut purse).await.unwrap_err());
+    assert_eq!(error.to_string(), "no alarm is set");
+    Ok(())
 }
 
 #[derive(Default, Serialize, Deserialize)]
