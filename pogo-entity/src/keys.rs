@@ -37,6 +37,11 @@ impl Key {
         let request = xxh3_64_with_seed(args.as_bytes(), xxh3_64(handler.as_bytes()));
         Self { key: xxh3_64(key.as_bytes()), request }
     }
+
+    /// Returns the hashes of the same request under another key.
+    pub(crate) fn renamed(self, key: &str) -> Self {
+        Self { key: xxh3_64(key.as_bytes()), ..self }
+    }
 }
 
 /// A stored key: its hash, the hash of its request, its time of expiry and its reply.

@@ -106,6 +106,12 @@ impl RawCall {
         }
     }
 
+    pub(crate) fn set_key_alias(&mut self, alias: String) {
+        if let Ok(request) = &mut self.request {
+            request.key_alias = Some(alias.into());
+        }
+    }
+
     pub(crate) const fn allow_stale(&mut self) {
         if let Ok(request) = &mut self.request {
             request.stale = !self.is_write;

@@ -52,6 +52,15 @@ impl PublicHandler {
     }
 }
 
+/// Makes a write with a [key](Call::key) also count as a repetition if its entity has stored the key `alias`.
+pub fn with_key_alias<E: Entity, R, X>(
+    mut call: Call<'_, E, R, X>,
+    alias: String,
+) -> Call<'_, E, R, X> {
+    call.raw.set_key_alias(alias);
+    call
+}
+
 /// A method in the attribute's block that is not private.
 #[derive(Debug)]
 pub struct PublicMethod {

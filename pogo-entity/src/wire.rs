@@ -43,6 +43,9 @@ pub struct Request {
     pub(crate) args: Raw,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
+    /// Another spelling of the key. It is looked up, but never stored, because release 0.7.0 ignores this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_alias: Option<Box<str>>,
     /// The nonce of the last [`Response::Resend`], or zero. It is `None` if the caller does not know that response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) nonce: Option<Time>,
@@ -62,6 +65,7 @@ impl Request {
             watch: None,
             args,
             key: None,
+            key_alias: None,
             nonce: None,
             stale: false,
             trace: Caller::default(),

@@ -1,6 +1,6 @@
 //! The requests of callers: reads, and writes with a key, with a ticket or with neither.
 
-use std::{pin::pin, time::Duration};
+use std::{iter, pin::pin, time::Duration};
 
 use pogo_core::{
     mutant::is_mutated,
@@ -107,7 +107,8 @@ impl Runner<'_> {
         self.commits.draft.expire(now);
         let response = if let Some(key) = &request.key {
             let key = Key::new(key, request.name(), &request.args);
-            if let Some(repeated) = self.repeat_key(key, now) {
+            let mut keys = spellings(key, request);
+            if let Some(repeated) = keys.find_map(|spelling| self.repeat_key(spelling, now)) {
                 return Ok(repeated);
             }
             self.write_with_key(request, time_left, key, now).await?
@@ -138,7 +139,8 @@ impl Runner<'_> {
         now: Time,
     ) -> Result<Response, ChildError> {
         let draft = &self.commits.draft;
-        if let Some(nonce) = request.nonce.and_then(|it| draft.rejections.challenge(key, it, now)) {
+        let challenge = |spelling| draft.rejections.challenge(spelling, request.nonce?, now);
+        if let Some(nonce) = spellings(key, request).find_map(challenge) {
             return Ok(Response::Resend(nonce));
         }
         if draft.keys.len() >= self.settings.max_keys {
@@ -247,4 +249,10 @@ impl Runner<'_> {
             response
         }
     }
+}
+
+/// Returns `key`, and then the request's alias of it. The order matters if release 0.7.0 has stored both, for different writes.
+fn spellings(key: Key, request: &Request) -> impl Iterator<Item = Key> {
+    let alias = request.key_alias.as_deref().map(|alias| key.renamed(alias));
+    iter::once(key).chain(alias)
 }

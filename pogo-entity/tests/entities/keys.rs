@@ -81,6 +81,17 @@ fn delayed_attempt_is_not_applied_after_its_key_was_rejected() {
 }
 
 #[test]
+fn delayed_attempt_is_not_applied_after_its_alias_was_rejected() {
+    let mut bank = Bank::new();
+    bank.act_with(0, "a", Act::Add(-100)).unwrap_err();
+    bank.act("a", Act::Add(500)).unwrap();
+
+    let delayed = json!({"name": "act", "args": Act::Add(-100), "key": "\"0\"", "key_alias": "0", "nonce": 0});
+    assert!(bank.inject("a", &delayed)["resend"].is_u64());
+    assert_eq!(bank.balance("a"), 500);
+}
+
+#[test]
 fn caller_that_cannot_resend_may_still_use_a_rejected_key() {
     let mut cluster = Cluster::new();
     cluster.add_with("k", Then::Reject).unwrap_err();

@@ -13,7 +13,7 @@ use axum::{
 use pogo_core::runtime::Supervisor;
 use pogo_entity::{
     Cause, Entity, EntityError,
-    untyped::{ARGS_BYTES, PublicHandler},
+    untyped::{ARGS_BYTES, PublicHandler, with_key_alias},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -29,6 +29,9 @@ const DEFAULT_BODY_LIMIT: usize = 64 * 1024;
 /// `POST /{entity}/{handler}` calls a method, with the same guarantees as a call from Rust. A write creates its entity. The request needs
 /// `Content-Type: application/json`. Its body is empty, the only argument, or an array of several. The header `Idempotency-Key` sets
 /// the write's [key](pogo_entity::WriteCall::key). A read without arguments also accepts `GET`.
+///
+/// A key may be in quotes: `"k"` and `k` are the same key, unless `k` contains a quote or a backslash. The entity stores the first spelling.
+/// A call from Rust recognizes only that spelling, and so does an entity on a member of release 0.7.0.
 ///
 /// | Status | `code` in the body | Meaning |
 /// |---|---|---|
@@ -147,6 +150,9 @@ async fn call<E: Entity>(
     let mut call = handler.call(&entity, args);
     if let Some(key) = idempotency_key(&headers)? {
         call = call.key(key);
+        if let Some(alias) = other_spelling(key) {
+            call = with_key_alias(call, alias);
+        }
     }
     Ok(call.await.map_or_else(|error| failure(&error), |reply| Json(reply).into_response()))
 }
@@ -162,6 +168,18 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
             "send one `Idempotency-Key` of visible ASCII characters",
         )),
     }
+}
+
+/// Adds or removes the quotes of a key.
+///
+/// Keys are not normalized instead, because a retry would then miss a quoted key that release 0.7.0 has stored.
+fn other_spelling(key: &str) -> Option<String> {
+    let unquoted = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    if unquoted.unwrap_or(key).contains(['"', '\\']) {
+        return None;
+    }
+
+    Some(unquoted.map_or_else(|| format!("\"{key}\""), str::to_owned))
 }
 
 /// The body of a response to a call that has failed.

@@ -158,6 +158,40 @@ async fn write_creates_the_entity_and_its_key_applies_it_once() {
 }
 
 #[tokio::test]
+async fn key_is_the_same_with_and_without_quotes() {
+    let app = App::start().await;
+    let deposit = async |key, body| {
+        app.send("POST", "ada/deposit", &[JSON, ("Idempotency-Key", key)], body).await
+    };
+
+    for (first, second, balance) in [("a", r#""a""#, 1), (r#""b""#, "b", 2)] {
+        assert_eq!(deposit(first, "[1,1]").await, (200, json!(balance)));
+        assert_eq!(deposit(second, "[1,1]").await, (200, json!(balance)));
+        assert_eq!(deposit(second, "[2,1]").await.0, 409);
+    }
+    assert_eq!(deposit(r#"""b"""#, "[1,1]").await, (200, json!(3)));
+}
+
+/// A call from Rust stores and looks up its key as the routes of release 0.7.0 do.
+#[tokio::test]
+async fn retry_with_the_same_spelling_is_recognized_across_releases() {
+    let app = App::start().await;
+    let wallet = Wallet::named(&app.member, "ada").unwrap();
+    let deposit = async |key| {
+        app.send("POST", "ada/deposit", &[JSON, ("Idempotency-Key", key)], "[1,1]").await
+    };
+
+    for (key, balance) in [("a", 1), (r#""a""#, 2)] {
+        assert_eq!(wallet.deposit(1, 1).key(key).await, Ok(balance));
+        assert_eq!(deposit(key).await, (200, json!(balance)));
+    }
+    for (key, balance) in [("b", 3), (r#""c""#, 4)] {
+        assert_eq!(deposit(key).await, (200, json!(balance)));
+        assert_eq!(wallet.deposit(1, 1).key(key).await, Ok(balance));
+    }
+}
+
+#[tokio::test]
 async fn each_outcome_has_its_own_status() {
     let app = App::start().await;
     let (status, body) = app.post("ada/balance", "").await;
