@@ -14,6 +14,7 @@ use crate::{
     space,
     stored::even_if_null,
     time::Time,
+    trace::StoredTrace,
 };
 
 /// Upper bounds on the stored size of the fixed parts.
@@ -59,6 +60,9 @@ pub(crate) struct Item {
     /// Whether an operator has cancelled this message. Release 0.5.0 drops this field.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_cancelled: bool,
+    /// The span that has added this item. Release 0.7.0 drops this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trace: Option<StoredTrace>,
 }
 
 /// The sender's handler for the result of an item.
@@ -168,9 +172,15 @@ impl Outbox {
         has_changed.then_some(copy)
     }
 
-    /// Returns an upper bound on the stored size.
+    /// Returns an upper bound on the stored size, without the traces.
     pub(crate) fn bytes(&self) -> usize {
         self.0.iter().map(Route::bytes).sum()
+    }
+
+    /// Returns the stored size of the traces.
+    pub(crate) fn trace_bytes(&self) -> usize {
+        let items = self.0.iter().flat_map(|route| route.channel.items());
+        items.filter_map(|item| item.trace.as_ref()).map(StoredTrace::bytes).sum()
     }
 
     /// Checks that a parked result can replace an item of `removed` bytes. Returns a bound on the growth of the outbox.
@@ -229,9 +239,10 @@ impl Route {
 
 impl Item {
     pub(crate) const fn new(name: Cow<'static, str>, args: Raw) -> Self {
-        Self { name, args, then: None, since: None, is_cancelled: false }
+        Self { name, args, then: None, since: None, is_cancelled: false, trace: None }
     }
 
+    /// Returns an upper bound on the stored size, without the trace.
     pub(crate) fn bytes(&self) -> usize {
         let then = self.then.as_ref().map_or(0, ResultHandler::bytes);
         let since = self.since.map_or(0, |_| SINCE_BYTES);

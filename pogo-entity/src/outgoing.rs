@@ -10,6 +10,7 @@ use crate::{
     outbox::{Item, ResultHandler, Target},
     space,
     table::Function,
+    trace::StoredTrace,
 };
 
 /// A message or effect that has been added to the outbox. Its result is a `T`.
@@ -80,7 +81,8 @@ impl<E: Entity> Context<E> {
     }
 
     fn add<T>(&mut self, item: Result<(Target, Item), Failure>) -> Outgoing<'_, E, T> {
-        self.scope.changes.outgoing.push(item);
+        let traced = item.map(|(to, item)| (to, Item { trace: StoredTrace::current(), ..item }));
+        self.scope.changes.outgoing.push(traced);
         Outgoing { cx: self, result: PhantomData }
     }
 }

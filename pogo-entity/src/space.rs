@@ -28,6 +28,8 @@ pub(crate) const TARGET_BYTES: usize = 128 * KIB;
 pub(crate) const OUTBOX_BYTES: usize = 384 * KIB;
 /// The bytes by which the handler of a message may exceed both, and parked results the second.
 pub(crate) const OUTBOX_RESERVE_BYTES: usize = 64 * KIB;
+/// The limit for the traces of all items. They do not count towards the other limits of the outbox.
+pub(crate) const TRACE_BYTES: usize = 32 * KIB;
 
 /// Returns the limit for the keys. They leave half of the remaining room for the state to grow.
 pub(crate) const fn key_bytes(state_bytes: usize) -> usize {

@@ -11,10 +11,11 @@ use crate::{
     error::Failure,
     json::Raw,
     keys::{Keys, Rejections},
-    outbox::Outbox,
+    outbox::{Item, Outbox, Target},
     protocol::{inbox::Inbox, tickets::Tickets},
     space,
     time::Time,
+    trace::StoredTrace,
 };
 
 /// The start of every checkpoint that an entity has written.
@@ -161,6 +162,7 @@ impl Contents {
             + self.rejections.bytes()
             + self.ticket_bytes()
             + self.outbox.bytes()
+            + self.outbox.trace_bytes()
             + self.inbox_bytes()
     }
 
@@ -175,6 +177,27 @@ impl Contents {
             "a state of {state_bytes} bytes does not fit beside {records} bytes of keys, tickets and messages: retry once those have expired or been delivered"
         );
         Err(Failure::temporary(Cause::CheckpointFull, reason))
+    }
+
+    /// Removes the traces that do not fit from new `items`, so that tracing never fails their turn.
+    ///
+    /// The turn also stores a state of `state_bytes`, and `added` bytes of records.
+    pub(crate) fn drop_excess_traces(
+        &self,
+        items: &mut [(Target, Item)],
+        state_bytes: usize,
+        added: usize,
+    ) {
+        if items.iter().all(|(_, item)| item.trace.is_none()) {
+            return;
+        }
+
+        let free = space::TOTAL_BYTES.saturating_sub(state_bytes + self.record_bytes() + added);
+        let mut budget = space::TRACE_BYTES.saturating_sub(self.outbox.trace_bytes()).min(free);
+        for (_, item) in items {
+            item.trace.take_if(|trace| trace.bytes() > budget);
+            budget -= item.trace.as_ref().map_or(0, StoredTrace::bytes);
+        }
     }
 
     /// Makes room for `added` bytes of records beside the current state.

@@ -1,10 +1,14 @@
-//! Runs a handler in its caller's trace.
+//! Runs a handler or an effect in its caller's trace.
 
 use pogo_core::{id::ChildId, invisible::Escaped};
 use serde::{Deserialize, Serialize};
-use tracing::{Instrument, Span, dispatcher};
+use serde_json::value::to_raw_value;
+use tracing::{Id, Instrument, Span, dispatcher};
 
-use crate::LOG;
+use crate::{LOG, json::Raw};
+
+/// The stored size of a trace's field name and punctuation.
+const FIELD_BYTES: usize = r#","trace":"#.len();
 
 /// The caller's place in its trace. The two strings are the headers of W3C Trace Context.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -32,13 +36,25 @@ impl Caller {
         self.traceparent.is_empty()
     }
 
+    /// Returns the handler that has added an item to its outbox. An invalid trace counts as none.
+    pub(crate) fn of_item(trace: Option<&StoredTrace>) -> Self {
+        trace
+            .and_then(|StoredTrace(json)| serde_json::from_str(json.get()).ok())
+            .unwrap_or_default()
+    }
+
     /// Creates the span of a handler.
     pub(crate) fn span(&self, entity: &ChildId, handler: &str) -> HandlerSpan {
+        let entity = Escaped(entity);
+        self.child_span(
+            |parent| tracing::info_span!(target: LOG, parent: parent, "handler", %entity, handler),
+        )
+    }
+
+    /// Creates a span with `create`, which receives the id of its parent on this member.
+    pub(crate) fn child_span(&self, create: impl Fn(Option<Id>) -> Span) -> HandlerSpan {
         #[cfg(feature = "opentelemetry")]
         let context = remote::context(&self.traceparent, &self.tracestate);
-        let entity = Escaped(entity);
-        let create =
-            |parent| tracing::info_span!(target: LOG, parent: parent, "handler", %entity, handler);
         // The id of a span is valid only for its own subscriber.
         let local = self.span.as_ref().and_then(|span| {
             span.with_subscriber(|(id, it)| {
@@ -60,7 +76,30 @@ impl Caller {
     }
 }
 
-/// The span of a handler, and its parent.
+/// The JSON of the [`Caller`] that has added an item to an outbox.
+///
+/// It has no [`Span`], which would stay open until the item is delivered.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredTrace(Raw);
+
+impl StoredTrace {
+    /// Returns `None` unless the current span is part of an OpenTelemetry trace.
+    pub(crate) fn current() -> Option<Self> {
+        if cfg!(not(feature = "opentelemetry")) {
+            return None;
+        }
+
+        let caller = Some(Caller::current()).filter(|caller| !caller.is_untraced())?;
+        Some(Self(to_raw_value(&caller).ok()?.into()))
+    }
+
+    /// Returns the bytes that the trace adds to its stored item.
+    pub(crate) fn bytes(&self) -> usize {
+        FIELD_BYTES + self.0.get().len()
+    }
+}
+
+/// The span of a handler or an effect, and its parent.
 pub(crate) struct HandlerSpan {
     own: Span,
     caller: Span,

@@ -16,7 +16,7 @@ use crate::{
         tickets::Ticket,
     },
     time::Time,
-    trace::Caller,
+    trace::{Caller, StoredTrace},
     watch::waiters::{Version, Wait},
 };
 
@@ -151,6 +151,9 @@ pub(crate) struct Message {
     /// Whether an earlier attempt may have crashed a member. Release 0.5.0 neither sets nor reads this.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_suspect: bool,
+    /// The span that has sent the message. Release 0.7.0 neither sets nor reads this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trace: Option<StoredTrace>,
 }
 
 /// The response to a request from a relay.

@@ -12,7 +12,6 @@ use pogo_core::{
 };
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
-use tracing::Instrument;
 
 use super::{CALL_TIMEOUT, Report, moves};
 use crate::{
@@ -25,6 +24,7 @@ use crate::{
     outbox::{Item, ReceiverSettings, Route, Target},
     protocol::channel::Generation,
     time::{Time, backoff},
+    trace::Caller,
     wire::{Batch, Message, Receipt, Relayed},
 };
 
@@ -132,6 +132,7 @@ impl Attempt {
             wants_result: it.then.is_some(),
             is_cancelled: it.is_cancelled,
             is_suspect: position < self.suspect_until,
+            trace: it.trace.clone(),
         });
         let batch = Batch {
             header: channel.header(generation),
@@ -188,11 +189,13 @@ impl Attempt {
             supervisor: self.child.supervisor().map_err(describe)?,
             age: item.since.map_or(Duration::ZERO, |it| Time::from(self.child.now()).since(it)),
         };
-        let span = tracing::info_span!(target: LOG, "effect", entity = %Escaped(self.child.id()), effect = name, id = %cx.id);
+        let span = Caller::of_item(item.trace.as_ref()).child_span(|parent| {
+            tracing::info_span!(target: LOG, parent: parent, "effect", entity = %Escaped(self.child.id()), effect = name, id = %cx.id)
+        });
         let effect = self.kind.run_effect(index, &item.args, cx).ok_or("it has no code")?;
         let limit = self.kind.settings().effect_timeout;
         let result =
-            match timeout(limit, AssertUnwindSafe(effect).catch_unwind().instrument(span)).await {
+            match timeout(limit, span.around(AssertUnwindSafe(effect).catch_unwind())).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(panic)) => Err(report_panic(&self.child, name, &*panic)),
                 Err(_) => {

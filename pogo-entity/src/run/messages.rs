@@ -310,8 +310,8 @@ impl Runner<'_> {
     ) -> Result<Result<Raw, Failure>, ChildError> {
         let (index, handler) = self.kind.table().find(&message.name);
         let stopwatch = Stopwatch::start(index);
-        let turn =
-            self.take_turn(&message.name, &message.args, &Caller::default(), CALL_TIMEOUT).await?;
+        let sender = Caller::of_item(message.trace.as_ref());
+        let turn = self.take_turn(&message.name, &message.args, &sender, CALL_TIMEOUT).await?;
         let is_rejected = matches!(turn, Turn::Unchanged(Response::Rejected(_)));
         let outcome = if is_rejected { TurnOutcome::Rejected } else { TurnOutcome::Ok };
         let attempt = self.apply_message(message, turn);

@@ -65,7 +65,7 @@ impl Runner<'_> {
             };
             if let Some(then) = &item.then {
                 let stopwatch = Stopwatch::start(self.kind.table().find(&then.name).0);
-                let applied = self.take_result_turn(then, result, item.bytes()).await?;
+                let applied = self.take_result_turn(&item, then, result).await?;
                 let outcome = applied.as_ref().map(|()| TurnOutcome::Ok);
                 self.commits.meter.conclude(stopwatch.stop(), outcome);
                 if let Err(Failure { cause, reason, .. }) = applied {
@@ -91,8 +91,11 @@ impl Runner<'_> {
     /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
     fn park(&mut self, item: &Item, result: &Raw) -> bool {
         let draft = &mut *self.commits.draft;
-        let parked =
-            Item { then: item.then.clone(), ..Item::new(item.name.clone(), Raw::clone(result)) };
+        let parked = Item {
+            then: item.then.clone(),
+            trace: item.trace.clone(),
+            ..Item::new(item.name.clone(), Raw::clone(result))
+        };
         let added = draft.outbox.check_parking(&parked, item.bytes());
         let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
         if fits {
@@ -101,20 +104,21 @@ impl Runner<'_> {
         fits
     }
 
-    /// Runs a result handler and applies its changes. The same commit removes an item of `removed` bytes.
+    /// Runs the result handler of `item` and applies its changes. The same commit removes that item.
     async fn take_result_turn(
         &mut self,
+        item: &Item,
         then: &ResultHandler,
         result: &Raw,
-        removed: usize,
     ) -> Result<Result<(), Failure>, ChildError> {
         let args = match self.handler(&then.name) {
             Ok(handler) => then.arguments(result, handler.parameters())?,
             Err(failure) => return Ok(Err(failure)),
         };
         // A result must not wait for the outbox, which only results can shrink.
-        let room = Room { added: 0, removed, outbox_reserve: usize::MAX };
-        Ok(match self.take_turn(&then.name, &args, &Caller::default(), CALL_TIMEOUT).await? {
+        let room = Room { added: 0, removed: item.bytes(), outbox_reserve: usize::MAX };
+        let sender = Caller::of_item(item.trace.as_ref());
+        Ok(match self.take_turn(&then.name, &args, &sender, CALL_TIMEOUT).await? {
             Turn::Changed { next, .. } => self.apply(next, room),
             Turn::Unchanged(response) => Err(response.into_failure()),
         })

@@ -126,9 +126,10 @@ impl<'a> Runner<'a> {
         let state_bytes = next.state_bytes();
         let (json, instance) = next.state.unzip();
         let draft = &mut *self.commits.draft;
-        let items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
         let item_bytes = draft.outbox.check_room(&items, room.outbox_reserve)?;
         draft.make_room(state_bytes.saturating_sub(room.removed), room.added + item_bytes)?;
+        draft.drop_excess_traces(&mut items, state_bytes, room.added + item_bytes);
         for (to, item) in items {
             draft.outbox.push(to, item, || self.ids.issue(self.child));
         }

@@ -21,6 +21,7 @@ use tracing::{
     Event, Id, Instrument, Level, Subscriber,
     field::{Field, Visit},
     span::Attributes,
+    subscriber::DefaultGuard,
 };
 use tracing_subscriber::{
     filter::Targets,
@@ -28,6 +29,7 @@ use tracing_subscriber::{
 };
 
 use crate::{
+    bank::{Act, Bank, notify, send},
     fixture::{Account, Cluster, SECOND, Then},
     homes,
 };
@@ -42,13 +44,17 @@ impl SpanExporter for Spans {
     }
 }
 
-#[test]
-fn handler_span_is_a_child_of_its_callers_on_every_member() {
+/// Exports the spans of this thread, on which the simulated cluster runs, until the guard is dropped.
+fn export_spans() -> (Spans, DefaultGuard) {
     let spans = Spans::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(spans.clone()).build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
-    // The simulated cluster runs on this thread.
-    let _subscriber = crate::logging::capture(tracing_subscriber::registry().with(layer));
+    (spans, crate::logging::capture(tracing_subscriber::registry().with(layer)))
+}
+
+#[test]
+fn handler_span_is_a_child_of_its_callers_on_every_member() {
+    let (spans, _subscriber) = export_spans();
     let mut cluster = Cluster::new();
     for via in ["m0", "m1", "m2"] {
         via.clone_into(&mut cluster.via);
@@ -64,6 +70,100 @@ fn handler_span_is_a_child_of_its_callers_on_every_member() {
     let parents: Vec<_> =
         named("handler").map(|it| (it.span_context.trace_id(), it.parent_span_id)).collect();
     assert_eq!((callers.len(), &callers), (3, &parents));
+}
+
+/// Returns the names of the handlers and effects that descend from the span `parent`, each with its own descendants.
+fn descendants(spans: &[SpanData], parent: &SpanData) -> String {
+    let describe = |span: &SpanData| {
+        let name = span.attributes.iter().find(|field| field.key.as_str() == span.name).unwrap();
+        format!("{}({})", name.value, descendants(spans, span))
+    };
+
+    let children = spans.iter().filter(|span| {
+        span.parent_span_id == parent.span_context.span_id()
+            && span.span_context.trace_id() == parent.span_context.trace_id()
+    });
+    let mut children: Vec<_> = children.map(describe).collect();
+    children.sort();
+    children.join(" ")
+}
+
+/// Runs `act` on the purse `a`, in the span `caller`.
+fn act_in_a_trace(bank: &mut Bank, act: Act) {
+    let call = bank.acting("a", act).instrument(tracing::info_span!(parent: None, "caller"));
+    bank.sim.block_on(call).unwrap().unwrap();
+}
+
+fn trace_of_the_caller(spans: &Spans) -> String {
+    let spans = spans.0.lock().unwrap();
+    descendants(&spans, spans.iter().find(|span| span.name == "caller").unwrap())
+}
+
+#[test]
+fn trace_continues_through_messages_effects_and_their_results() {
+    let (spans, _subscriber) = export_spans();
+    let mut bank = Bank::new();
+
+    act_in_a_trace(&mut bank, send("b", Act::Charge(SECOND)));
+    bank.run_for(SECOND * 5);
+
+    assert_eq!(trace_of_the_caller(&spans), "act(act(charge() record()) record())");
+}
+
+#[test]
+fn trace_of_a_message_survives_a_crash_of_its_sender() {
+    let (spans, _subscriber) = export_spans();
+    let mut bank = Bank::new();
+    bank.pause("b");
+    act_in_a_trace(&mut bank, send("b", Act::Add(1)));
+
+    bank.restart_all_after(SECOND);
+    bank.run_for(SECOND * 60);
+    bank.resume("b");
+    bank.run_for(SECOND * 120);
+
+    assert_eq!(trace_of_the_caller(&spans), "act(act() record())");
+}
+
+#[test]
+fn parked_result_stays_in_its_trace() {
+    let (spans, _subscriber) = export_spans();
+    let mut bank = Bank::new();
+    bank.provider.breaks_result_handlers.store(true, Relaxed);
+    act_in_a_trace(&mut bank, send("b", Act::Add(1)));
+    bank.run_for(SECOND / 2);
+
+    bank.provider.breaks_result_handlers.store(false, Relaxed);
+    bank.run_for(SECOND * 5);
+
+    assert_eq!(trace_of_the_caller(&spans), "act(act() record() record())");
+}
+
+/// Returns the number of traces that the purse `a` stores after `acts`, whose messages wait for the paused purse `b`.
+fn stored_traces(acts: Vec<Act>) -> usize {
+    let mut bank = Bank::new();
+    bank.pause("b");
+    act_in_a_trace(&mut bank, Act::All(acts));
+    bank.stored("a").to_string().matches(r#""trace":"#).count()
+}
+
+#[test]
+fn outbox_stores_no_trace_without_opentelemetry() {
+    let _subscriber = crate::logging::capture(tracing_subscriber::registry());
+    assert_eq!(stored_traces(vec![notify("b", Act::Add(1))]), 0);
+}
+
+#[test]
+fn traces_that_do_not_fit_are_dropped_and_their_turn_succeeds() {
+    let _export = export_spans();
+    let messages = |count| vec![notify("b", Act::Add(1)); count];
+
+    // With all their traces, these messages would exceed the limit for one receiver.
+    let traces = stored_traces(messages(1_500));
+    assert!((300..500).contains(&traces), "{traces}");
+
+    let traces = stored_traces([vec![Act::Grow(1_036_000)], messages(100)].concat());
+    assert!((1..100).contains(&traces), "{traces}");
 }
 
 /// An entity that calls the next one, until the last one opens a span.
@@ -181,6 +281,7 @@ fn many_failing_alarms_cause_one_warning_a_second_on_each_member() {
 }
 
 homes::also_in_rows!(
+    trace_continues_through_messages_effects_and_their_results,
     handler_span_is_a_child_of_its_callers_on_every_member,
     trace_stays_connected_if_a_filter_hides_the_handlers_span,
     direction_mark_in_a_name_is_escaped_in_the_log,
