@@ -11,7 +11,7 @@ use axum::{
 use pogo_core::{
     id::{ChildId, IdError, MemberName},
     node::{ChildInfo, RequestError, StartChildError},
-    runtime::Stopped,
+    runtime::{Stopped, internal::sharding::LookupError},
 };
 use serde::Serialize;
 
@@ -107,6 +107,17 @@ impl IntoResponse for ApiError {
 impl From<Stopped> for ApiError {
     fn from(stopped: Stopped) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "stopped", stopped.to_string())
+    }
+}
+
+impl From<LookupError> for ApiError {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::Stopped(stopped) => stopped.into(),
+            LookupError::Row(source) => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", source.to_string())
+            }
+        }
     }
 }
 

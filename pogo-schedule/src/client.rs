@@ -12,7 +12,7 @@ use std::{
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Feature, Signal, Status},
-    runtime::{Stopped, Supervisor},
+    runtime::{Stopped, Supervisor, internal::sharding},
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -194,7 +194,7 @@ async fn wait_for_scheduler<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Resu
 }
 
 async fn lookup<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<ChildInfo, JobError> {
-    if supervisor.why_unlisted(id).await?.is_some() {
+    if sharding::is_row(supervisor, id) || supervisor.why_unlisted(id).await?.is_some() {
         return Err(JobError::NotRunning(id.clone()));
     }
     supervisor.lookup(id).await?.ok_or_else(|| JobError::NotFound(id.clone()))

@@ -80,7 +80,7 @@ pub(crate) fn lookup(
     let id = id.clone();
 
     let lookup = async move {
-        let child = sharding::lookup(&member, &id).await.unwrap();
+        let child = sharding::try_lookup(&member, &id).await.unwrap();
         let is_stopped =
             |it: &ChildInfo| matches!(it.status, Status::Paused | Status::Quarantined { .. });
         if placed == id || child.as_ref().is_some_and(is_stopped) {

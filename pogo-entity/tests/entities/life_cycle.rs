@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pogo_core::{
-    runtime::{Child, ChildContext, MemoryOnly, Supervisor},
+    runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError},
     spec::{Args, ChildSpec},
 };
 use pogo_entity::{Entity, EntityError, EntityKind};
@@ -24,6 +24,58 @@ fn empty_name_is_rejected() {
 fn read_does_not_create() {
     let mut cluster = Cluster::new();
     assert_eq!((cluster.get(), cluster.lookup()), (Err(EntityError::Missing), None));
+}
+
+#[test]
+fn lookup_and_explain_find_an_entity_only_if_it_exists() {
+    let mut cluster = Cluster::new();
+    let inspect = |cluster: &mut Cluster| {
+        let member = cluster.member();
+        let read = async move {
+            let child = member.lookup(&id()).await.unwrap();
+            let explanation = member.explain(&id()).await.unwrap();
+            assert_eq!(member.why_unlisted(&id()).await, Ok(None));
+            (child.map(|child| child.id), explanation.map(|explanation| explanation.child.id))
+        };
+        cluster.sim.block_on(read).unwrap()
+    };
+    assert_eq!(inspect(&mut cluster), (None, None));
+
+    cluster.add(Then::Reply).unwrap();
+    assert_eq!(inspect(&mut cluster), (Some(id()), Some(id())));
+}
+
+#[test]
+fn row_that_cannot_be_read_is_not_reported_as_absent_or_gone() {
+    let mut cluster = homes::with_rows(Cluster::new);
+    cluster.add(Then::Reply).unwrap();
+
+    let member = cluster.member();
+    let gone = cluster.sim.block_on(async move { member.wait_gone(&id(), SECOND).await }).unwrap();
+    assert!(matches!(gone, Err(WaitError::Unlisted { .. })), "{gone:?}");
+
+    cluster.deny(true);
+    let member = cluster.member();
+    let read = async move { (member.lookup(&id()).await, member.why_unlisted(&id()).await) };
+    let (child, reason) = cluster.sim.block_on(read).unwrap();
+    assert_eq!(child, Ok(None));
+    assert!(reason.unwrap().unwrap().contains("its row cannot be read"));
+}
+
+#[test]
+fn deleted_row_is_not_counted_while_it_keeps_its_keys() {
+    let mut cluster = homes::with_rows(Cluster::new);
+    let count = |cluster: &mut Cluster| {
+        let member = cluster.member();
+        let kinds = cluster.sim.block_on(async move { member.count_sharded().await });
+        kinds.unwrap().unwrap()[0].entities
+    };
+
+    cluster.add(Then::Reply).unwrap();
+    assert_eq!(count(&mut cluster), 1);
+
+    cluster.add_with("k", Then::Delete).unwrap();
+    assert_eq!(count(&mut cluster), 0);
 }
 
 #[test]
@@ -163,6 +215,7 @@ async fn panic_is_counted_as_a_failed_task() {
 
 homes::also_in_rows!(
     read_does_not_create,
+    lookup_and_explain_find_an_entity_only_if_it_exists,
     child_finishes_if_its_first_write_fails_even_after_a_crash,
     deleted_entity_starts_from_the_default_state,
     child_of_a_deleted_entity_finishes_when_its_keys_have_expired,

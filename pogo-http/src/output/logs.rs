@@ -16,7 +16,7 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::ChildInfo,
-    runtime::ChildWatch,
+    runtime::{ChildWatch, internal::sharding::lookup_child},
 };
 use serde::Deserialize;
 use tokio::{
@@ -84,7 +84,7 @@ async fn cluster(
     me: &MemberName,
     request: &LogRequest,
 ) -> Result<Response, ApiError> {
-    let child = api.supervisor()?.lookup(&request.child).await?;
+    let child = lookup_child(api.supervisor()?, &request.child).await?;
     let may_have_output = child.as_ref().is_none_or(|it| it.kind.as_str() == PROGRAM_KIND);
     // If the child has no holder, a follower waits on this member until it has one.
     let holder = child.map(|child| child.member.unwrap_or_else(|| me.clone()));
@@ -160,7 +160,7 @@ pub(crate) async fn local(api: &Interface, request: &LogRequest) -> Result<Respo
 /// Returns the error for a child that has no captured output.
 async fn no_output_error(api: &Interface, id: &ChildId) -> ApiError {
     let Ok(supervisor) = api.supervisor() else { return ApiError::joining() };
-    match supervisor.lookup(id).await {
+    match lookup_child(supervisor, id).await {
         Ok(Some(_)) => ApiError::no_logs(id),
         Ok(None) => absent(id),
         Err(stopped) => stopped.into(),

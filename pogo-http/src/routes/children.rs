@@ -91,7 +91,7 @@ pub(crate) async fn one(
 ) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
     check_known(&api, &id).await?;
-    let child = sharding::lookup(supervisor, &id).await?.ok_or_else(|| absent(&id))?;
+    let child = sharding::try_lookup(supervisor, &id).await?.ok_or_else(|| absent(&id))?;
     let spec = supervisor.spec(&id).await?.map(|spec| access.redact(spec));
     Ok(Json(ChildWithSpec { child, spec }))
 }
@@ -101,17 +101,18 @@ pub(crate) async fn explain(
     ChildPath(id): ChildPath,
 ) -> Result<Json<Explanation>, ApiError> {
     check_known(&api, &id).await?;
-    sharding::explain(api.supervisor()?, &id).await?.map(Json).ok_or_else(|| absent(&id))
+    sharding::try_explain(api.supervisor()?, &id).await?.map(Json).ok_or_else(|| absent(&id))
 }
 
 /// Fails if this member neither lists the child nor knows that it does not exist.
 pub(crate) async fn check_known(api: &Interface, id: &ChildId) -> Result<(), ApiError> {
     let member = api.supervisor()?;
-    let Some(reason) = member.why_unlisted(id).await? else { return Ok(()) };
+    // The read of a row reports its own failure.
     if sharding::is_row(member, id) {
         return Ok(());
     }
 
+    let Some(reason) = member.why_unlisted(id).await? else { return Ok(()) };
     let error = format!("child {id:?} is not present on this member: {reason}");
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
 }
@@ -289,7 +290,7 @@ async fn put_target(
     let name = text::name(id.as_str());
     if name.as_deref() == Ok(id.as_str())
         || matches!(replace, Replace::Existing)
-        || api.supervisor()?.lookup(&id).await?.is_some()
+        || sharding::lookup_child(api.supervisor()?, &id).await?.is_some()
     {
         return Ok((id, replace));
     }

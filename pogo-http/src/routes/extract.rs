@@ -10,6 +10,7 @@ use hyper::{HeaderMap, body::Body as _};
 use pogo_core::{
     capacity::list_for,
     id::{ChildId, MemberName},
+    runtime::internal::sharding::lookup_child,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -49,7 +50,7 @@ impl ChildPath {
         let id = ChildId::new(text::exact_name(given))?;
         if id.as_str() != given
             && let Ok(literal) = ChildId::new(given)
-            && api.supervisor()?.lookup(&literal).await?.is_some()
+            && lookup_child(api.supervisor()?, &literal).await?.is_some()
         {
             let escaped = text::printable_name(given);
             let error = format!(
@@ -68,7 +69,7 @@ impl ChildPath {
         let is_unambiguous = name.as_ref().is_ok_and(|name| candidates.iter().all(|it| it == name));
         let candidates = if is_unambiguous { Vec::new() } else { candidates };
         for id in candidates.into_iter().filter_map(|id| ChildId::new(id).ok()) {
-            if supervisor.lookup(&id).await?.is_some() {
+            if lookup_child(supervisor, &id).await?.is_some() {
                 return Ok(Self(id));
             }
         }

@@ -287,7 +287,8 @@ impl Client {
             |it: &StateVersion| target.workload.decode(it.state.get()).map_err(|it| it.to_string());
         target.history().last = state.current.as_ref().map(decode).transpose()?.unwrap_or_default();
         target.history().forks = state.forks.iter().map(decode).collect::<Result<_, _>>()?;
-        let child = member.lookup(&target.id).await.map_err(|it| it.to_string())?;
+        let child =
+            sharding::lookup_child(&member, &target.id).await.map_err(|it| it.to_string())?;
         let Some(choice) = choice_after_loss(child.as_ref(), &state) else { return Ok(()) };
         target.history().last_report = Some(self.began.elapsed());
         let chosen = member.choose_state(&target.id, choice).await;

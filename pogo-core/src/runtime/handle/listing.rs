@@ -1,4 +1,4 @@
-//! Read-only supervisor methods: listing, looking up, explaining and waiting for children.
+//! Read-only supervisor methods: listing and waiting for children.
 //!
 //! The node is read on the driver thread, between inputs. Filtering and waiting happen in the
 //! caller's task.
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{absence, events::ChildWatch, supervisor::Supervisor};
 use crate::{
     id::{ChildId, Kind},
-    node::{ChildInfo, Ending, Explanation, FailedChild, Inspect, KindCounts, Listing, Status},
+    node::{ChildInfo, Ending, FailedChild, Inspect, KindCounts, Listing, Status},
     runtime::{
         calls::directory::{Absence, UNCONFIRMED},
         error::{Stopped, WaitError},
@@ -23,20 +23,8 @@ use crate::{
 /// How long [`Supervisor::why_unlisted`] waits for the store, and then for the child's record.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// # Inspect children
+/// # List and await children
 impl<B> Supervisor<B> {
-    /// Returns the status of a child, or `None` if it does not exist.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn lookup(&self, id: &ChildId) -> Result<Option<ChildInfo>, Stopped> {
-        let id = id.clone();
-        self.read(move |node| node.child(&id)).await
-    }
-
     /// Lists this member's children or all children in the cluster, sorted by id.
     ///
     /// # Errors
@@ -212,36 +200,14 @@ impl<B> Supervisor<B> {
         self.read(|node| node.failed_children()).await
     }
 
-    /// Explains a child's placement. Returns `None` if the child does not exist.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn explain(&self, id: &ChildId) -> Result<Option<Explanation>, Stopped> {
-        let id = id.clone();
-        self.read(move |node| node.explain(&id)).await
-    }
-
-    /// Returns why a child for which [`lookup`](Self::lookup) returns `None` may exist nevertheless. For example, this
-    /// member has lost its store, or the child's declared list waits for other members.
-    ///
-    /// Returns `None` if the child does not exist, or is listed by now. On a store this reads the store, and waits
-    /// up to 2 s.
-    ///
-    /// `lookup`, `spec` and the listings show only this member's view. `wait_running`, `wait_gone`, `child_state` and
-    /// the HTTP routes for a child's status, spec and explanation make this check themselves.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn why_unlisted(&self, id: &ChildId) -> Result<Option<String>, Stopped> {
+    /// Returns why a child that the node does not have may exist nevertheless. The node never has a sharded entity.
+    pub(in crate::runtime) async fn why_not_in_view(
+        &self,
+        id: &ChildId,
+    ) -> Result<Option<String>, Stopped> {
         let sleep = |time| self.inner.ask(move |reply| Command::Sleep(time, reply));
         let confirm = async {
-            while self.lookup(id).await?.is_none() {
+            while self.lookup_child(id).await?.is_none() {
                 let commands = self.inner.commands.clone();
                 let declared = self.inner.declared.clone();
                 match absence::check(commands, declared, id.clone(), None).await? {
@@ -267,7 +233,7 @@ impl<B> Supervisor<B> {
     }
 
     async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {
-        let reason = self.why_unlisted(id).await?;
+        let reason = self.why_not_in_view(id).await?;
         reason.map_or(Ok(()), |reason| Err(WaitError::Unlisted { id: id.clone(), reason }))
     }
 

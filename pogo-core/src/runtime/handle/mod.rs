@@ -11,6 +11,8 @@ mod children;
 
 pub(super) mod child_ref;
 
+pub(super) mod lookup;
+
 mod listing;
 
 pub(super) mod members;

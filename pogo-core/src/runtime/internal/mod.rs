@@ -1,5 +1,6 @@
 //! Support for the other crates of this workspace. Any release may change or remove these items.
 
+pub mod roles;
 pub mod sharding;
 
 use std::{

@@ -27,7 +27,10 @@ use crate::{
 };
 pub use crate::{
     host::{OutboxRetry, OutboxStatus, Workload},
-    runtime::operations::rows::{census::RowProblems, listing::RowListing},
+    runtime::{
+        handle::lookup::LookupError,
+        operations::rows::{census::RowProblems, listing::RowListing},
+    },
 };
 
 /// Sets whether a kind is sharded.
@@ -115,33 +118,37 @@ pub fn sharded_kinds<B>(member: &Supervisor<B>) -> Vec<Kind> {
     member.homes().sharded_kinds()
 }
 
-/// Explains a child or a sharded entity. Returns `None` if `member` knows neither.
+/// Like [`Supervisor::explain`], but reports a row that cannot be read.
 ///
 /// # Errors
-/// Fails if the supervisor has stopped, or if the row cannot be read. That is not retried.
-pub async fn explain(
+/// Returns [`LookupError`] if the supervisor has stopped, or if the row cannot be read.
+pub async fn try_explain(
     member: &Supervisor<()>,
     id: &ChildId,
-) -> Result<Option<Explanation>, SnapshotError> {
-    match member.homes().shard_of(id) {
-        Some(shard) => member.explain_row(id, &shard).await,
-        None => Ok(member.explain(id).await?),
-    }
+) -> Result<Option<Explanation>, LookupError> {
+    member.try_explain(id).await
 }
 
-/// Looks up a child or a sharded entity.
+/// Like [`Supervisor::lookup`], but reports a row that cannot be read.
 ///
 /// # Errors
-/// As for [`explain`].
-pub async fn lookup(
+/// As for [`try_explain`].
+pub async fn try_lookup(
     member: &Supervisor<()>,
     id: &ChildId,
-) -> Result<Option<ChildInfo>, SnapshotError> {
-    if is_row(member, id) {
-        Ok(explain(member, id).await?.map(|it| it.child))
-    } else {
-        Ok(member.lookup(id).await?)
-    }
+) -> Result<Option<ChildInfo>, LookupError> {
+    member.try_lookup(id).await
+}
+
+/// Like [`Supervisor::lookup`], but never reads the store. Returns `None` for a sharded entity.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn lookup_child(
+    member: &Supervisor<()>,
+    id: &ChildId,
+) -> Result<Option<ChildInfo>, Stopped> {
+    member.lookup_child(id).await
 }
 
 /// Returns whether `id` belongs to a sharded kind.
@@ -152,7 +159,7 @@ pub fn is_row<B>(member: &Supervisor<B>, id: &ChildId) -> bool {
 /// Returns the last id that the next page has examined, or `None` at the end, and the entities in that page.
 ///
 /// # Errors
-/// As for [`explain`].
+/// Fails if the supervisor has stopped, or if the rows cannot be read. That is not retried.
 pub async fn list(
     member: &Supervisor<()>,
     listing: RowListing,
@@ -163,7 +170,7 @@ pub async fn list(
 /// Returns up to `limit` entities of each sort of problem that `counts` shows.
 ///
 /// # Errors
-/// As for [`explain`].
+/// As for [`list`].
 pub async fn problems(
     member: &Supervisor<()>,
     counts: &ShardedKind,

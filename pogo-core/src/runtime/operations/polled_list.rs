@@ -45,9 +45,12 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after a failed poll. It doubles up to the interval.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
+/// What the kind of a poller adds to the kind of its children.
+pub(in crate::runtime) const POLLER_SUFFIX: &str = ".list";
+
 /// Returns the id and kind of the child that polls the list of `kind`.
 pub(in crate::runtime) fn poller_name(kind: &str) -> String {
-    format!("{kind}.list")
+    format!("{kind}{POLLER_SUFFIX}")
 }
 
 /// Returns whether the child is the poller of a list.

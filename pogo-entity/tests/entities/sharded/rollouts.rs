@@ -107,7 +107,7 @@ fn rows_that_no_release_can_decode_halt_no_rollout_and_are_counted() {
 
     let member = sim.supervisor("m0").unwrap();
     let id = "cart/0".parse().unwrap();
-    let row = sim.block_on(async move { internal::sharding::lookup(&member, &id).await });
+    let row = sim.block_on(async move { member.lookup(&id).await });
     let listed = format!("{:?}", row.unwrap().unwrap());
     assert!(listed.contains("expected u32") && !listed.contains(SECRET), "{listed}");
 

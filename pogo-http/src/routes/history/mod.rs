@@ -17,6 +17,7 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event, Status},
+    runtime::internal::sharding::lookup_child,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
@@ -323,7 +324,7 @@ pub(crate) async fn show(
     let child = id.clone();
     let response = supervisor.beside_sieves(move || history.of_child(&child)).await;
     let response = response.unwrap_or_else(|_stopped| api.history().of_child(&id));
-    if response.transitions.is_empty() && supervisor.lookup(&id).await?.is_none() {
+    if response.transitions.is_empty() && lookup_child(supervisor, &id).await?.is_none() {
         return Err(absent(&id));
     }
     Ok(Json(response))

@@ -319,7 +319,7 @@ impl<'a> FaultRun<'a> {
                     member.apply_set(&set, FINAL_REVISION, specs).await?;
                 }
                 for id in &children {
-                    let Some(child) = sharding::lookup(&member, id).await? else { continue };
+                    let Some(child) = sharding::try_lookup(&member, id).await? else { continue };
                     if child.status == Status::Paused {
                         member.resume_child(id).await?;
                     } else if matches!(child.status, Status::Quarantined { .. }) {

@@ -1,18 +1,29 @@
-//! Counts the entities of sharded kinds, and finds those that need attention. Neither scans a kind.
+//! Counts the entities of sharded kinds, and finds those that need attention. Neither scans a large kind.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{listing::RowListing, mismatch};
+use super::{
+    listing::{RowListing, is_vacant},
+    mismatch,
+};
 use crate::{
-    host::row::{FAILING, FORK, PAUSED, QUARANTINED},
+    host::row::{FAILING, FORK, Notes, PAUSED, QUARANTINED},
     id::{ChildId, Kind},
-    membership::rows::{COUNT_LIMIT, Census, RowRequest, RowResponse},
+    membership::rows::{COUNT_LIMIT, Census, PageQuery, RowRequest, RowResponse},
     node::{ALARM_OVERDUE, ChildInfo, Status},
-    runtime::{handle::supervisor::Supervisor, operations::snapshot::SnapshotError},
+    runtime::{
+        handle::supervisor::Supervisor, messages::command::Command,
+        operations::snapshot::SnapshotError,
+    },
     time::WallTime,
 };
+
+/// The most rows of a kind that are read to omit its deleted entities, which the store cannot recognize.
+const RECOUNT_LIMIT: u32 = 1_000;
+/// That read waits for replication, which must not delay the other counts.
+const RECOUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The entities and shards of a sharded kind. Its `Display` is a summary in one line.
 ///
@@ -22,7 +33,7 @@ use crate::{
 pub struct ShardedKind {
     /// The kind.
     pub kind: Kind,
-    /// The number of its entities.
+    /// The number of its entities. Above 1,000, it can include deleted ones whose idempotency keys have not expired.
     pub entities: u64,
     /// Whether `entities` is an estimate.
     pub is_estimate: bool,
@@ -100,7 +111,7 @@ pub struct RowProblems {
 
 /// # Sharded kinds
 impl<B> Supervisor<B> {
-    /// Counts the entities of each sharded kind, with one request to the store. The cost does not depend on their number.
+    /// Counts the entities of each sharded kind. The cost is bounded, however many there are.
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped or the request fails. It is not retried.
@@ -113,12 +124,53 @@ impl<B> Supervisor<B> {
         }
 
         let mut kinds = Vec::new();
-        for census in self.census().await? {
+        for mut census in self.census().await? {
+            if let Some(entities) = self.recount(&census).await {
+                census.rows = census.rows.min(entities);
+            }
+
             let shards = self.shards_of(&census.home.kind).await?;
             let running = shards.values().filter(|it| it.status == Status::Running).count();
             kinds.push(ShardedKind::of(census, running));
         }
         Ok(kinds)
+    }
+
+    /// Counts a small kind without its deleted entities. Returns `None` if the kind is large, or the read fails.
+    async fn recount(&self, census: &Census) -> Option<u64> {
+        if !(1..=RECOUNT_LIMIT.into()).contains(&census.rows) {
+            return None;
+        }
+
+        let timeout = self.inner.ask(|reply| Command::Sleep(RECOUNT_TIMEOUT, reply));
+        tokio::select! {
+            biased;
+            entities = self.count_occupied_rows(&census.home.kind) => entities,
+            _ = timeout => None,
+        }
+    }
+
+    async fn count_occupied_rows(&self, kind: &Kind) -> Option<u64> {
+        let mut query = PageQuery {
+            prefix: format!("{kind}/"),
+            with_values: false,
+            ..PageQuery::new(kind.clone(), RECOUNT_LIMIT)
+        };
+        let mut examined = 0;
+        let mut occupied = 0;
+
+        while examined <= RECOUNT_LIMIT as usize {
+            let page = self.page_rows(query.clone()).await.ok()?;
+            let Some((last, _)) = page.last() else { return Some(occupied) };
+            query.after = Some(last.id.clone());
+            examined += page.len();
+
+            for (head, contents) in &page {
+                let notes = Notes::read(head.status, &contents.notes);
+                occupied += u64::from(!is_vacant(head.status, &notes));
+            }
+        }
+        None
     }
 
     /// The store must have a sharded kind.

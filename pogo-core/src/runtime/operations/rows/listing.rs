@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
+
 use super::PAGE_ROWS;
 use crate::{
     host::{
@@ -15,8 +17,9 @@ use crate::{
     membership::rows::{PageQuery, RowStatus},
     node::{ALARM_OVERDUE, ChildInfo, Explanation, Status},
     runtime::{
-        calls::homes::ShardRoute, handle::supervisor::Supervisor,
-        operations::snapshot::SnapshotError,
+        calls::homes::ShardRoute,
+        handle::{lookup::LookupError, supervisor::Supervisor},
+        operations::snapshot::{SnapshotError, unavailable},
     },
     shard,
     spec::Labels,
@@ -71,6 +74,11 @@ fn describe(
         (lateness > Some(ALARM_OVERDUE)).then_some("alarm")
     };
 
+    let overdue = work.filter(|_| is_runnable).map(|work| format!("its {work} is overdue"));
+    let report = shard.and_then(|shard| shard.unhealthy.as_deref());
+    let own_report = report.and_then(|report| report.strip_prefix(&format!("{id:?}: ")));
+    let unhealthy = overdue.or_else(|| own_report.map(str::to_owned));
+
     ChildInfo {
         id,
         kind: kind.clone(),
@@ -84,19 +92,43 @@ fn describe(
         outdated: false,
         labels: Labels::default(),
         finding: None,
-        unhealthy: work.filter(|_| is_runnable).map(|work| format!("its {work} is overdue")),
+        unhealthy,
         waits_for: None,
     }
 }
 
 /// Returns whether a row only waits for its deletion.
-fn is_vacant(status: RowStatus, notes: &Notes) -> bool {
+pub(super) fn is_vacant(status: RowStatus, notes: &Notes) -> bool {
     notes.workload == Workload::Cleanup && status.flags == 0
 }
 
+fn lookup_error(error: SnapshotError) -> LookupError {
+    if let SnapshotError::Stopped(stopped) = error {
+        LookupError::Stopped(stopped)
+    } else if let SnapshotError::Backend(source) = error {
+        LookupError::Row(source)
+    } else {
+        LookupError::Row(unavailable(&error.to_string()))
+    }
+}
+
 impl<B> Supervisor<B> {
+    /// Explains `id` if it is a row, and returns `None` otherwise.
+    pub(in crate::runtime) fn explain_row(
+        &self,
+        id: &ChildId,
+    ) -> Option<BoxFuture<'static, Result<Option<Explanation>, LookupError>>> {
+        let shard = self.homes().shard_of(id)?;
+        let member = self.over::<()>();
+        let id = id.clone();
+
+        Some(Box::pin(
+            async move { member.explain_in_shard(&id, &shard).await.map_err(lookup_error) },
+        ))
+    }
+
     /// Explains an entity by the placement of its shard. Returns `None` if it does not exist.
-    pub(in crate::runtime) async fn explain_row(
+    async fn explain_in_shard(
         &self,
         id: &ChildId,
         shard: &ShardRoute,
@@ -107,7 +139,7 @@ impl<B> Supervisor<B> {
         else {
             return Ok(None);
         };
-        let Some(mut explanation) = self.explain(&shard.id).await? else { return Ok(None) };
+        let Some(mut explanation) = self.explain_child(&shard.id).await? else { return Ok(None) };
 
         let notes = Notes::read(row.status, &contents.notes);
         let now = self.clock().now().wall;

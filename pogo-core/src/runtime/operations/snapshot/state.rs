@@ -196,7 +196,7 @@ impl<B> Supervisor<B> {
         quorum: Option<NonZeroU32>,
     ) -> Result<FoundStates, ChildStateError> {
         self.retrying(|| self.check_synced()).await.map_err(convert)?;
-        if let Some(reason) = self.why_unlisted(id).await? {
+        if let Some(reason) = self.why_not_in_view(id).await? {
             return Err(ChildStateError::Backend(unavailable(&reason)));
         }
         let child = id.clone();
