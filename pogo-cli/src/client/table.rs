@@ -1,5 +1,7 @@
 //! Text tables with aligned columns and escaped control characters.
 
+use unicode_width::UnicodeWidthStr as _;
+
 use super::colour::paint;
 use crate::text;
 
@@ -11,7 +13,7 @@ pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
     table_with_limits(head, rows, [usize::MAX; N])
 }
 
-/// Like [`table`], but a cell that exceeds its column's limit, in characters, widens only its own row.
+/// Like [`table`], but a cell that exceeds its column's limit, in terminal columns, widens only its own row.
 pub(super) fn table_with_limits<const N: usize>(
     head: [&str; N],
     rows: &[[String; N]],
@@ -25,7 +27,7 @@ pub(super) fn table_with_limits<const N: usize>(
     let mut widths = [0; N];
     for row in &rows {
         for ((width, text), limit) in widths.iter_mut().zip(row).zip(limits) {
-            let length = text.chars().count();
+            let length = text.width();
             if length <= limit {
                 *width = (*width).max(length);
             }
@@ -38,7 +40,7 @@ fn line<const N: usize>(row: &[String; N], widths: &[usize; N]) -> String {
     let mut line = String::new();
     for (text, width) in row.iter().zip(widths) {
         line.push_str(&paint(text));
-        let space = width.saturating_sub(text.chars().count()) + 2;
+        let space = width.saturating_sub(text.width()) + 2;
         line.extend(std::iter::repeat_n(' ', space));
     }
     line.truncate(line.trim_end().len());
@@ -66,6 +68,12 @@ mod tests {
         let row = |a: &str, b: &str| [a.to_owned(), b.to_owned()];
         let text = table(["ID", "STATUS"], &[row("a", "running"), row("größer", "")]);
         assert_eq!(text, "ID      STATUS\na       running\ngrößer  -\n");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_keep_the_columns_aligned() {
+        let rows = ["東京都", "e\u{301}"].map(|id| [id.to_owned(), "x".to_owned()]);
+        assert_eq!(table(["ID", "B"], &rows), "ID      B\n東京都  x\ne\u{301}       x\n");
     }
 
     #[test]

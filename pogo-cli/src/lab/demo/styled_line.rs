@@ -1,6 +1,7 @@
 //! A line of styled text that is truncated to the terminal width before colours are applied.
 
 use crossterm::style::Stylize;
+use unicode_width::UnicodeWidthStr as _;
 
 /// The display style of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,17 +28,26 @@ impl Line {
         self
     }
 
-    /// Renders at most `width` visible characters, with colours if `colour` is set.
+    /// Renders at most `width` terminal columns, with colours if `colour` is set.
     pub(crate) fn render(&self, width: usize, colour: bool) -> String {
         let mut left = width;
         let mut out = String::new();
         for (style, text) in &self.pieces {
-            let cut: String = text.chars().take(left).collect();
-            left -= cut.chars().count();
-            out.push_str(&if colour { paint(*style, &cut) } else { cut });
+            let cut = truncate(text, left);
+            left = left.saturating_sub(text.width());
+            out.push_str(&if colour { paint(*style, cut) } else { cut.to_owned() });
         }
         out
     }
+}
+
+/// Returns the longest start of `text` that fits in `width` terminal columns.
+pub(super) fn truncate(text: &str, width: usize) -> &str {
+    let mut start = text.chars();
+    while start.as_str().width() > width {
+        start.next_back();
+    }
+    start.as_str()
 }
 
 fn paint(style: Style, text: &str) -> String {

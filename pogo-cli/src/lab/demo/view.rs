@@ -8,10 +8,12 @@ use std::{
     time::Duration,
 };
 
+use unicode_width::UnicodeWidthStr as _;
+
 use super::{
     event::{Event, Millis, ProcessInfo, Spread},
     service_report::ServiceReport,
-    styled_line::{Line, Style},
+    styled_line::{Line, Style, truncate},
     wallets::{WalletEvent, WalletsFrame},
 };
 
@@ -210,8 +212,8 @@ fn service_lines(services: &[ServiceReport]) -> Vec<Line> {
         };
         lines.push(
             Line::default()
-                .with(Style::Strong, format!(" {:<12} ", cut(&service.name, 12)))
-                .with(Style::Dim, format!("{:<28} ", cut(&service.target, 28)))
+                .with(Style::Strong, format!(" {} ", fit(&service.name, 12)))
+                .with(Style::Dim, format!("{} ", fit(&service.target, 28)))
                 .with(Style::Plain, format!("{:>8} ", service.monitors))
                 .with(well, format!("{:>6} ", service.ok))
                 .with(Style::Plain, format!("{latency:>10} "))
@@ -222,12 +224,16 @@ fn service_lines(services: &[ServiceReport]) -> Vec<Line> {
     lines
 }
 
-/// Truncates `text` to `width` characters, ending with an ellipsis if it was too long.
-fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+/// Pads or truncates `text` to `width` terminal columns. It ends with an ellipsis if it was too long.
+fn fit(text: &str, width: usize) -> String {
+    let shown = if text.width() <= width {
+        text.to_owned()
+    } else {
+        format!("{}…", truncate(text, width.saturating_sub(1)))
+    };
+
+    let padding = " ".repeat(width.saturating_sub(shown.width()));
+    shown + &padding
 }
 
 fn bar(part: usize, whole: usize) -> String {
