@@ -136,9 +136,9 @@ impl<B> Supervisor<B> {
         Ok(kinds)
     }
 
-    /// Counts a small kind without its deleted entities. Returns `None` if the kind is large, or the read fails.
+    /// Counts a small kind without its deleted entities. Returns `None` if the kind is large or closed, or the read fails.
     async fn recount(&self, census: &Census) -> Option<u64> {
-        if !(1..=RECOUNT_LIMIT.into()).contains(&census.rows) {
+        if census.is_closed || !(1..=RECOUNT_LIMIT.into()).contains(&census.rows) {
             return None;
         }
 
