@@ -22,8 +22,10 @@ const SHARDED_REFRESH_MS = 1_000;
 const id = (name) => document.getElementById(name);
 
 export class ChildPage {
-  constructor(model) {
+  /** `showInternal` adds the shards and pollers to the model. */
+  constructor(model, showInternal) {
     this.model = model;
+    this.showInternal = showInternal;
     this.id = null;
     this.runs = new RunHistory(id("child-runs"));
     this.entity = new EntityView(model, id("child-entity"));
@@ -135,8 +137,9 @@ export class ChildPage {
 
   /** Takes the member's description of the child, or null if there is no such child. */
   lookedUp(child) {
-    // The stream never has a sharded entity, so its page asks again.
-    const isSharded = Boolean(child) && this.model.kinds.includes(`${child.kind}@shard`);
+    if (child && this.model.internalKinds.includes(child.kind)) this.showInternal();
+    // The stream has a sharded entity only while it is unhealthy, so its page asks again.
+    const isSharded = Boolean(child) && this.model.isSharded(child.kind);
     if (isSharded && !this.timer) this.timer = setTimeout(() => { this.timer = null; this.load(); }, SHARDED_REFRESH_MS);
     const isIdle = isSharded || child?.status.suspended === "idle";
     // A child that is neither idle nor gone is about to appear in the stream.

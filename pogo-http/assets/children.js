@@ -83,7 +83,9 @@ export class Children {
     const matches = this.filtered();
     const grouped = this.model.replicas > 0 && this.sort.by === null && matches === this.model.ordered;
     this.grid.classList.toggle("grouped", grouped);
-    this.view = grouped ? this.groups.arrange(matches) : this.sorted(matches);
+    const rows = grouped ? this.groups.arrange(matches) : this.sorted(matches);
+    const sharded = this.shardedKinds();
+    this.view = sharded.length === 0 ? rows : sharded.concat(rows);
     const all = this.model.children.size + this.model.idleEntities;
     setText(this.unlisted, this.idle.note());
     setText(this.shown, matches.length === all ? number(all) : `${number(matches.length)} of ${number(all)}`);
@@ -125,6 +127,16 @@ export class Children {
       && (onMember === null || child.member === onMember)
       && (inState === null || child.status === inState)
       && (!text || child.id.toLowerCase().includes(text)));
+  }
+
+  /** Returns the rows of the sharded kinds that match the filters. */
+  shardedKinds() {
+    const text = this.search.value.trim().toLowerCase();
+    const { kind, member, status } = this.filters;
+    return this.model.sharded.filter((row) => ["", `=${this.model.kinds[row.kind]}`].includes(kind.value)
+      && (member.value === "" || row.shares.some(([name]) => member.value === `=${name}`))
+      && ["", String(row.status)].includes(status.value)
+      && row.id.toLowerCase().includes(text));
   }
 
   /** Children stand in the order of their ids already, so the other orders only deal them out. */
@@ -204,7 +216,7 @@ export class Children {
     if (row.child !== child) {
       row.child = child;
       element.dataset.id = child.id;
-      if (child.replicas) link.removeAttribute("href");
+      if (child.replicas || child.shares) link.removeAttribute("href");
       else link.href = `#/child/${encodeURIComponent(child.id)}`;
       setText(link, child.id);
       link.title = link.textContent;
@@ -233,11 +245,13 @@ export class Children {
     this.activate(this.rows.find(({ element }) => element === row).child);
   }
 
-  /** Opens a child's page, or expands or collapses a group of replicas. */
+  /** Opens a child's page, lists the entities of a sharded kind, or expands or collapses a group of replicas. */
   activate(row) {
     if (row.replicas) {
       row.expanded = !row.expanded;
       this.draw();
+    } else if (row.shares) {
+      this.onlyKind(this.model.kinds[row.kind]);
     } else {
       this.open(row.id);
     }

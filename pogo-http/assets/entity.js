@@ -61,7 +61,7 @@ export class EntityView {
     const id = entity && this.model.acts ? entity.id : null;
     this.root.hidden = !entity;
     // A sharded entity is listed as idle even while it runs.
-    this.isIdle = entity?.status === IDLE && !this.model.kinds?.includes(`${this.model.kinds[entity.kind]}@shard`);
+    this.isIdle = entity?.status === IDLE && !this.model.isSharded(this.model.kinds?.[entity.kind] ?? "");
     if (id !== this.id) this.follow(id);
     if (id === null) setText(this.note, "The state, alarm and outbox are shown only with the full-access token.");
   }

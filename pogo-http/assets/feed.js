@@ -34,16 +34,19 @@ export class Feed {
     this.take = take;
     this.tell = tell;
     this.pause = SHORTEST_PAUSE;
+    this.path = "/v1/live";
   }
 
   async run() {
     for (;;) {
       this.tell("connecting");
+      const { path } = this;
       if (await this.once()) {
         this.tell("token");
         await new Promise((resume) => { this.resume = resume; });
         continue;
       }
+      if (path !== this.path) continue;
       const until = Date.now() + this.pause;
       this.pause = Math.min(this.pause * 2, LONGEST_PAUSE);
       for (let rest = until - Date.now(); rest > 0; rest = until - Date.now()) {
@@ -59,9 +62,18 @@ export class Feed {
     this.resume?.();
   }
 
+  /** Replaces the stream with one that has shards and pollers, or omits them. */
+  setInternal(isShown) {
+    const path = isShown ? "/v1/live?internal=true" : "/v1/live";
+    if (path === this.path) return;
+    this.path = path;
+    this.stop?.abort();
+  }
+
   /** Reads until the stream ends; true where a token is wanted. */
   async once() {
     const stop = new AbortController();
+    this.stop = stop;
     let silence;
     const heard = () => {
       clearTimeout(silence);
@@ -69,7 +81,7 @@ export class Feed {
     };
     heard();
     try {
-      const response = await fetch(apiUrl("/v1/live"), { headers: authorized(), signal: stop.signal, cache: "no-store" });
+      const response = await fetch(apiUrl(this.path), { headers: authorized(), signal: stop.signal, cache: "no-store" });
       if (response.status === 401) {
         forgetToken();
         return true;

@@ -94,9 +94,10 @@ export class Kinds {
   draw({ window_ms: windowMs, unreported, kinds }) {
     setText(this.root.querySelector(".window"), `whole cluster, last ${duration(windowMs)}`);
     setText(this.warning, unreported.length > 0 ? `The traffic of ${unreported.join(", ")} is missing.` : "");
-    const ordered = kinds.toSorted((a, b) => Number(b.is_entity) - Number(a.is_entity) || natural(a.kind, b.kind));
-    // At first, only the kind with the most traffic is expanded.
-    const busiest = this.views.size > 0 ? null : ordered.toSorted((a, b) => total(b, "per_second") - total(a, "per_second"))[0];
+    const ordered = kinds.filter(({ kind }) => !this.model.internalKinds?.includes(kind)).sort((a, b) => Number(b.is_entity) - Number(a.is_entity) || natural(a.kind, b.kind));
+    // At first, only the kind with the most traffic is expanded. None is if that would push other jobs off the screen.
+    const hasJobs = ordered.some((kind) => !kind.is_entity);
+    const busiest = this.views.size > 0 || hasJobs ? null : ordered.toSorted((a, b) => total(b, "per_second") - total(a, "per_second"))[0];
     const previous = this.views;
     this.views = new Map(ordered.map((kind) => {
       const key = `${kind.is_entity} ${kind.kind}`;

@@ -9,17 +9,20 @@ import { Members } from "./members.js";
 import { Model } from "./model.js";
 import { Placement } from "./placement.js";
 import { Problems } from "./problems.js";
+import { Shares } from "./shares.js";
 import { count, duration, make, number, refreshTimes, setText, stateElement, STATES } from "./words.js";
 
 const id = (name) => document.getElementById(name);
 const model = new Model();
 const openChild = (name) => { location.hash = `#/child/${encodeURIComponent(name)}`; };
 const placement = new Placement(model, id("picture"), id("tip"), openChild);
+const shares = new Shares(model, id("shares"));
 const children = new Children(model, id("children"), openChild);
 const kinds = new Kinds(model, id("kinds"), (kind) => { children.onlyKind(kind); drawHeader(); });
 const members = new Members(model, id("member-list"));
 const problems = new Problems(model, id("problems"), () => child.live());
-const child = new ChildPage(model);
+const child = new ChildPage(model, () => showInternal(true));
+const internal = id("internal").querySelector("input");
 let begun = false;
 
 const states = STATES.map((state, at) => {
@@ -55,6 +58,8 @@ function draw(change) {
   kinds.update();
   members.draw();
   placement.take(change);
+  shares.draw();
+  id("internal").hidden = model.internalKinds.length === 0;
   children.take(change);
   if (child.id === null) children.draw();
   child.take(change);
@@ -112,6 +117,13 @@ function tell(state, rest) {
 }
 
 const feed = new Feed(take, tell);
+
+function showInternal(isShown) {
+  internal.checked = isShown;
+  feed.setInternal(isShown);
+}
+
+internal.addEventListener("change", () => showInternal(internal.checked));
 
 id("token").addEventListener("submit", (event) => {
   event.preventDefault();

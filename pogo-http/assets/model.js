@@ -24,6 +24,10 @@ export class Model {
     this.entityKinds = [];
     /** The number of idle entities that are not in `children`. `byStatus` includes them. */
     this.idleEntities = 0;
+    /** @type {string[]} The names of the kinds of shards and pollers. */
+    this.internalKinds = [];
+    /** @type {(import("./replicas.js").Child & { shares: [string, number][] })[]} One row for each sharded kind. */
+    this.sharded = [];
     this.names = [];
     this.members = new Map();
     this.left = new Map();
@@ -77,6 +81,8 @@ export class Model {
     if ("trouble" in some) this.trouble = some.trouble;
     this.kinds.push(...(some.kinds ?? []));
     this.entityKinds = some.entity_kinds ?? this.entityKinds;
+    this.internalKinds = some.internal_kinds ?? this.internalKinds;
+    if (some.sharded) this.sharded = some.sharded.map((item) => this.shardedRow(item));
     const idleEntities = some.idle_entities ?? this.idleEntities;
     this.byStatus[IDLE] += idleEntities - this.idleEntities;
     this.idleEntities = idleEntities;
@@ -93,6 +99,20 @@ export class Model {
     if (added.length > 0) this.ordered = this.ordered.concat(added);
     if (added.length > 0 && !isOrdered(this.ordered)) this.ordered.sort(byId);
     return { all: false, known: false, changed, gone, goneIds: some.gone ?? [], members: Boolean(some.members || some.left) };
+  }
+
+  /** Reuses the previous row of the kind, because the list identifies its selected row by the object. */
+  shardedRow({ row: [id, kind, member, status, restarts, note, problem = false], shares }) {
+    const previous = this.sharded.find((row) => row.id === id) ?? {};
+    return Object.assign(previous, { id, kind, member, status, restarts, note, problem, shares, members: shares.length, group: "" });
+  }
+
+  /**
+   * Returns whether the entities of a kind are sharded.
+   * @param {string} kind
+   */
+  isSharded(kind) {
+    return this.sharded.some((row) => this.kinds[row.kind] === kind);
   }
 
   lose(name, reason, at) {

@@ -130,7 +130,11 @@ export class Problems {
     const failed = [...this.model.failed].map(([id, { member, status, reason }]) => (
       { name: id, id, status, where: member ? `on ${member}` : "", reason }
     ));
-    const services = this.ofServices.map(({ child, status, reason }) => ({ name: `Service ${child}`, status, where: "", reason }));
+    const sharded = (this.model.sharded ?? []).filter(({ problem }) => problem);
+    const services = [
+      ...this.ofServices.map(({ child, status, reason }) => ({ name: `Service ${child}`, status, where: "", reason })),
+      ...sharded.map(({ id, status, note }) => ({ name: id, status: STATES[status].name, where: "", reason: note })),
+    ];
     const total = this.ofMembers.length + services.length + batches.length + failed.length + this.omitted;
     if (this.omitted > 0) {
       failed.push({ name: count(this.omitted, "more child", "more children"), status: "failed", where: "", reason: "not listed" });

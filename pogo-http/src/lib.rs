@@ -14,6 +14,8 @@
 pub mod client;
 pub mod clock;
 pub mod display;
+#[doc(hidden)]
+pub mod folding;
 pub mod kinds;
 pub mod redaction;
 #[doc(hidden)]

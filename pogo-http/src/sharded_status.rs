@@ -8,11 +8,11 @@ use pogo_core::{
         DataLoss, ShardedKind, SnapshotError, Supervisor,
         internal::sharding::{self, RowProblems},
     },
-    shard,
 };
 use tokio::time::timeout;
 
 use crate::{
+    folding::{Roles, is_folded, unhealthy_entity},
     routes::services::READ_TIMEOUT,
     status::{ClusterStatus, MAX_CHILDREN, Problem},
 };
@@ -98,23 +98,20 @@ fn limit_notice(member: &Supervisor<()>) -> Option<String> {
     })
 }
 
-/// Removes the shards from `children`, because each kind has its own line. Returns their problems.
+/// Removes the shards and working pollers from `children`, as the listings do. Returns the problems of the shards.
 ///
-/// An unhealthy shard names an entity, and is listed. Those that do not run share one problem for each kind.
-pub(super) fn take_shards(member: &Supervisor<()>, children: &mut Vec<ChildInfo>) -> Vec<Problem> {
-    let kinds = member.known_sharded_kinds();
-    let kind_of = |child: &ChildInfo| {
-        shard::entity_kind(&child.kind).and_then(|name| kinds.iter().find(|it| it.as_str() == name))
-    };
-
+/// An unhealthy shard is listed as the entity that it names. Those that do not run share one problem for each kind.
+pub(super) fn take_internal(roles: &Roles, children: &mut Vec<ChildInfo>) -> Vec<Problem> {
     let mut unhealthy = Vec::new();
     let mut stopped = BTreeMap::new();
-    for shard in children.extract_if(.., |child| kind_of(child).is_some()) {
-        let Some(problem) = Problem::of_child(&shard) else { continue };
-        if shard.status == Status::Running {
-            unhealthy.push(problem);
-        } else {
-            stopped.entry(kind_of(&shard)).or_insert((0, problem)).0 += 1;
+
+    for child in children.extract_if(.., |child| is_folded(roles, child)) {
+        if let Some(entity) = unhealthy_entity(&child) {
+            unhealthy.extend(Problem::of_child(&entity));
+        } else if child.status == Status::Running {
+            unhealthy.extend(Problem::of_child(&child));
+        } else if let Some(problem) = Problem::of_child(&child) {
+            stopped.entry(child.kind).or_insert((0, problem)).0 += 1;
         }
     }
 

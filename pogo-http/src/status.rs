@@ -21,9 +21,10 @@ use crate::{
     auth::Access,
     display,
     error::ApiError,
+    folding::Roles,
     restore_status::RestoreStatus,
     routes::services::Services,
-    sharded_status::{ShardedStatus, take_shards},
+    sharded_status::{ShardedStatus, take_internal},
     text::printable_name,
 };
 
@@ -42,7 +43,7 @@ pub struct ClusterStatus {
     /// The number of members by status, including `cordoned`, `probation` and `failed`.
     pub members: BTreeMap<String, usize>,
     /// The number of children by status. An unhealthy child counts only as `unhealthy`, and one
-    /// that has ended with a failure as `failed`.
+    /// that has ended with a failure as `failed`. A poller counts only if it is paused or needs attention.
     pub children: BTreeMap<String, usize>,
     /// The problems of members, followed by those of at most 100 children.
     pub problems: Vec<Problem>,
@@ -363,7 +364,7 @@ pub(super) async fn show(
     let metrics = supervisor.metrics().await?;
     let backend = supervisor.health().await?;
     let mut children = supervisor.which_children(Listing::Global).await?;
-    let shards = take_shards(supervisor, &mut children);
+    let shards = take_internal(&Roles::new(&members), &mut children);
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
     let (services, restore, sharded) = tokio::join!(

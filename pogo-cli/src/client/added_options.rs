@@ -10,6 +10,8 @@ pub(crate) struct AddedOptions {
     pub(super) waiting: WaitOptions,
     pub(super) paging: Paging,
     pub(super) spec: AddedSpecOptions,
+    /// Whether `children` and `top` list shards and pollers.
+    pub(super) shows_internal: bool,
 }
 
 /// The options of `start` and `replace` that change the spec.
@@ -50,11 +52,18 @@ impl AddedOptions {
             .value_parser(parse_cost)
             .help("What the child adds to its member's load under `max_load`, from 1 (the default) to 65535; a change restarts nothing");
 
+        let internal = Arg::new("internal")
+            .long("internal")
+            .action(ArgAction::SetTrue)
+            .help("Also list Pogo's own children: the shards of sharded kinds, and the pollers of `tasks_from`");
+
         Paging::augment(WaitOptions::augment(pogo))
             .mut_subcommand("start", |start| {
                 start.arg(singleton).arg(cost.clone().conflicts_with("file"))
             })
             .mut_subcommand("replace", |replace| replace.arg(cost))
+            .mut_subcommand("children", |children| children.arg(internal.clone()))
+            .mut_subcommand("top", |top| top.arg(internal))
     }
 
     /// Reads the options that [`Self::augment`] has added.
@@ -66,6 +75,10 @@ impl AddedOptions {
             cost: with_spec.and_then(|command| command.get_one("cost").copied()),
         };
 
-        Self { waiting: WaitOptions::of(pogo), paging: Paging::of(pogo), spec }
+        let listing =
+            pogo.subcommand_matches("children").or_else(|| pogo.subcommand_matches("top"));
+        let shows_internal = listing.is_some_and(|command| command.get_flag("internal"));
+
+        Self { waiting: WaitOptions::of(pogo), paging: Paging::of(pogo), spec, shows_internal }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     added_options::AddedSpecOptions,
     api::{Client, POLL_INTERVAL, path_of},
-    app_status, display, groups,
+    app_status, display, folded_list, groups,
     options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs},
     outcome::{Answered, ClientError, is_absent, is_unknown_outcome},
     paging::Paging,
@@ -32,7 +32,7 @@ use super::{
 use crate::text::{self, segment};
 
 /// The width limit of each column of `pogo children`. A status can include a long error message.
-const COLUMN_LIMITS: [usize; 5] = [usize::MAX, usize::MAX, usize::MAX, 60, usize::MAX];
+pub(super) const COLUMN_LIMITS: [usize; 5] = [usize::MAX, usize::MAX, usize::MAX, 60, usize::MAX];
 
 /// Builds the URL query string for a filtered list of children.
 pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
@@ -54,10 +54,18 @@ pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
 
 pub(super) async fn list(
     client: &Client,
-    query: &str,
+    filter: &ChildFilter,
+    local: bool,
     paging: &Paging,
+    shows_internal: bool,
 ) -> Result<Answered, ClientError> {
-    let page = paging.fetch(client, query).await?;
+    let query = query(filter, local);
+    // With `--kind`, the user has chosen which children to see.
+    if !client.json && !shows_internal && filter.kinds.is_empty() {
+        return folded_list::show(client, &query, paging).await;
+    }
+
+    let page = paging.fetch(client, &query).await?;
     show_all(client, &page.children).await.inspect(|_| page.report_cut())
 }
 

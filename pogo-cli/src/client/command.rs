@@ -29,6 +29,10 @@ pub enum ClientCommand {
     /// The limit counts the children that match all filters. If it cuts the list, stderr gives the `--after ID` with
     /// which to continue.
     ///
+    /// A sharded kind is one row, `KIND/*`, with each member's share of it. The limit does not count that row or the
+    /// kind's unhealthy entities. The poller of `tasks_from` is listed only while it is paused or needs attention.
+    /// --internal and --json list all shards and pollers.
+    ///
     /// An unhealthy child has the status `running` in JSON. `--status running` therefore includes it, and
     /// `--status unhealthy` lists only such children.
     Children {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use pogo::{ChildInfo, Exclusion, MemberView, Status};
 use pogo_http::{
     display::distance,
+    folding::ShardedItem,
     status::{UNHEALTHY, unhealthy},
 };
 
@@ -117,6 +118,17 @@ pub(super) fn child_with_note(info: &ChildInfo, note: Option<&String>) -> [Strin
     let [id, kind, member, mut status, restarts] = child(info);
     status.extend(note.map(|note| format!(" ({note})")));
     [id, kind, member, status, restarts]
+}
+
+/// Formats a sharded kind as one row of the children table.
+pub(super) fn sharded_kind(item: &ShardedItem) -> [String; 5] {
+    let [id, kind, _, status, restarts] = child_with_note(&item.child, Some(&item.note()));
+    let members = match item.shares.len() {
+        0 => String::new(),
+        1 => "1 member".to_owned(),
+        count => format!("{count} members"),
+    };
+    [id, kind, members, status, restarts]
 }
 
 #[cfg(test)]

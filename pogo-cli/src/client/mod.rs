@@ -17,6 +17,7 @@ mod drain;
 mod events;
 mod explain;
 pub(crate) mod export;
+mod folded_list;
 mod groups;
 mod items;
 mod jobs;
@@ -68,7 +69,7 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
 /// Like [`run`], with the options that [`ClientCommand`] does not have.
 pub(crate) async fn run_with(
     command: ClientCommand,
-    AddedOptions { waiting: options, paging, spec: added }: AddedOptions,
+    AddedOptions { waiting: options, paging, spec: added, shows_internal }: AddedOptions,
 ) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
@@ -77,7 +78,7 @@ pub(crate) async fn run_with(
             specs::show_all(&Client::of(&target)?, &children::query(&filter, local), &paging).await
         }
         C::Children { local, specs: false, filter, target } => {
-            children::list(&Client::of(&target)?, &children::query(&filter, local), &paging).await
+            children::list(&Client::of(&target)?, &filter, local, &paging, shows_internal).await
         }
         C::Apply { apply, target } => apply::run(&DeployArgs::new(apply, target)).await,
         C::Deploy(args) => apply::run(&args).await,
@@ -85,7 +86,7 @@ pub(crate) async fn run_with(
             logs::show(&Client::of(&target)?, &id, lines, follow).await
         }
         #[cfg(feature = "top")]
-        C::Top { target } => top::show(&Client::of(&target)?).await,
+        C::Top { target } => top::show(&Client::of(&target)?, shows_internal).await,
         #[cfg(not(feature = "top"))]
         C::Top { .. } => Err(ClientError::Usage(
             "this program was built without `pogo top`: build it with --features top".to_owned(),

@@ -7,11 +7,14 @@ use std::{
 
 use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
-use pogo::{ChildId, ChildInfo};
+use pogo::{ChildId, ChildInfo, Kind};
 use pogo_core::shell::ShellWord;
 
 use super::{api::Client, outcome::ClientError};
 use crate::text::{exact_name, printable_name, segment};
+
+/// How much larger each request is than the one before, while too few of its children count.
+const GROWTH: usize = 8;
 
 /// The part of a listing to print. The variants of the public `ClientCommand` cannot gain fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +27,8 @@ pub(crate) struct Paging {
 /// The children that a [`Paging`] selects.
 pub(super) struct Page {
     pub(super) children: Vec<ChildInfo>,
-    is_cut: bool,
+    /// The limit, if the list continues after it.
+    cut_at: Option<usize>,
 }
 
 impl Paging {
@@ -59,15 +63,58 @@ impl Paging {
         *self == Self::default()
     }
 
+    /// Returns whether the prefix begins with the whole name of `kind`.
+    pub(super) fn names_kind(&self, kind: &Kind) -> bool {
+        self.prefix.as_ref().is_some_and(|prefix| prefix.starts_with(kind.as_str()))
+    }
+
     /// Fetches the selected children among those that match `query`.
+    pub(super) async fn fetch(&self, client: &Client, query: &str) -> Result<Page, ClientError> {
+        self.fetch_counting(client, query, |_| true).await
+    }
+
+    /// Like [`fetch`](Self::fetch), but only some children count towards the limit.
+    pub(super) async fn fetch_counting(
+        &self,
+        client: &Client,
+        query: &str,
+        is_counted: impl Fn(&ChildInfo) -> bool,
+    ) -> Result<Page, ClientError> {
+        let Some(limit) = self.limit.map(NonZeroUsize::get) else {
+            let children = self.request(client, query, None).await?;
+            return Ok(Page { children, cut_at: None });
+        };
+
+        // One more child shows whether the list continues.
+        let mut size = limit.saturating_add(1);
+        loop {
+            let mut children = self.request(client, query, Some(size)).await?;
+            let mut counted = children.iter().enumerate().filter(|(_, child)| is_counted(child));
+            let end = counted.nth(limit - 1).map_or(children.len(), |(index, _)| index + 1);
+
+            let is_cut = end < children.len();
+            if is_cut || children.len() < size {
+                children.truncate(end);
+                return Ok(Page { children, cut_at: is_cut.then_some(limit) });
+            }
+            size = size.saturating_mul(GROWTH);
+        }
+    }
+
+    /// Requests up to `limit` children of the range.
     ///
     /// Agents up to 0.4.0 refuse or ignore the parameters, so this function applies them too.
-    pub(super) async fn fetch(&self, client: &Client, query: &str) -> Result<Page, ClientError> {
+    async fn request(
+        &self,
+        client: &Client,
+        query: &str,
+        limit: Option<usize>,
+    ) -> Result<Vec<ChildInfo>, ClientError> {
         let list = async |parameters: &str| {
             let path = format!("/v1/children{query}{parameters}");
             client.agent.request::<Vec<ChildInfo>>(Method::GET, &path, None).await
         };
-        let mut children = match list(&self.parameters()).await {
+        let mut children = match list(&self.parameters(limit)).await {
             Err(ClientError::Refused { code, .. })
                 if code == "bad_query" && !self.is_everything() =>
             {
@@ -75,20 +122,18 @@ impl Paging {
             }
             result => result?,
         };
+
         let prefix = self.prefix.as_deref().unwrap_or_default();
         children
             .retain(|it| it.id.as_str().starts_with(prefix) && Some(&it.id) > self.after.as_ref());
-        let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
-        let is_cut = children.len() > limit;
-        children.truncate(limit);
-        Ok(Page { children, is_cut })
+        children.truncate(limit.unwrap_or(usize::MAX));
+        Ok(children)
     }
 
-    fn parameters(&self) -> String {
+    fn parameters(&self, limit: Option<usize>) -> String {
         let prefix = self.prefix.as_ref().map(|it| format!("&prefix={}", segment(it)));
         let after = self.after.as_ref().map(|it| format!("&after={}", segment(it.as_str())));
-        // One more child shows whether the list continues.
-        let limit = self.limit.map(|it| format!("&limit={}", it.saturating_add(1)));
+        let limit = limit.map(|limit| format!("&limit={limit}"));
         [prefix, after, limit].into_iter().flatten().collect()
     }
 }
@@ -96,8 +141,7 @@ impl Paging {
 impl Page {
     /// Prints how to continue, if the limit has left out children.
     pub(super) fn report_cut(&self) {
-        let Some(last) = self.children.last().filter(|_| self.is_cut) else { return };
-        let count = self.children.len();
+        let Some((last, count)) = self.children.last().zip(self.cut_at) else { return };
         let id = printable_name(last.id.as_str());
         drop(writeln!(
             io::stderr(),

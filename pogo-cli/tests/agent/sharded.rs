@@ -176,6 +176,31 @@ fn listings_status_kinds_and_metrics_show_rows() {
 }
 
 #[test]
+fn table_of_children_folds_shards_and_pollers_unless_they_are_requested() {
+    let rows = || async { Ok::<_, std::io::Error>(vec!["x".to_owned(), "y".to_owned()]) };
+    let work = |_: String, _: pogo::ChildContext| std::future::pending::<()>();
+    let builder = member("row-folding", "a").kind(Cart::kind());
+    let host = Service::start(builder.tasks_from("feed", WITHIN, rows, work));
+    wait_for_output(&host, 0, &["status"], "children: 2 running\n");
+    wait_for_output(&host, 0, &["children"], "1 member  running (sharded: a 100%)");
+
+    let first_column = |options: &[&str]| {
+        let table = host.expect(0, &[&["children"], options].concat());
+        let ids: Vec<_> = table.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
+        ids.join(" ")
+    };
+    assert_eq!(first_column(&[]), "cart/* feed/x feed/y");
+    assert_eq!(first_column(&["--limit", "1"]), "cart/* feed/x pogo:");
+    assert_eq!(first_column(&["--limit", "1", "--after", "feed/x"]), "feed/y");
+    assert_eq!(first_column(&["--kind", "feed.list"]), "feed.list");
+    assert_eq!(first_column(&["--prefix", "cart@shard/7"]), "cart@shard/7");
+
+    let all = first_column(&["--internal"]);
+    assert!(all.ends_with("cart@shard/7 feed.list feed/x feed/y"), "{all}");
+    assert_eq!(listed(&host, &[]), all);
+}
+
+#[test]
 fn snapshot_restores_rows_in_either_home_but_not_over_other_rows() {
     let source = host("row-source");
     let dir = tempfile::tempdir().unwrap();

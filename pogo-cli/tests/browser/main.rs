@@ -12,6 +12,8 @@ mod entities;
 #[cfg(test)]
 mod health;
 #[cfg(test)]
+mod jobs;
+#[cfg(test)]
 mod large_cluster;
 #[cfg(test)]
 mod nested;

@@ -7,6 +7,9 @@
 //! member are indexes into append-only name tables. Trailing fields are omitted if they are empty.
 //!
 //! Idle entities have no row, and are only counted. An entity that becomes idle is sent as `gone`.
+//!
+//! Shards and working pollers have no row either, unless the request has `internal=true`. Each sharded kind is one
+//! item of `sharded`, and an entity that its shard reports as unhealthy has a row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,12 +18,12 @@ use std::{
 
 use axum::{Extension, extract::State, response::Response};
 use pogo_core::{
-    id::{ChildId, Kind},
+    id::{ChildId, Kind, MemberName},
     membership::{DownReason, Health},
     node::{ChildInfo, Ending, Event, MemberView, Status},
     runtime::Snapshot,
 };
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::Instant;
 
 use crate::{
@@ -28,7 +31,9 @@ use crate::{
     auth::Access,
     display::{self, rfc3339},
     error::ApiError,
+    folding::{Role, Roles, ShardedItem, is_folded, unhealthy_entity},
     routes::{
+        extract::QueryParams,
         idle_entities::is_idle_entity,
         services::REPLICA_OF,
         stream::{Encoder, SEPARATOR, json, respond},
@@ -84,6 +89,14 @@ impl Serialize for Row {
     }
 }
 
+/// All shards of one kind.
+#[derive(Debug, Serialize)]
+struct ShardedRow {
+    row: Row,
+    /// The name of each member, and its percentage of the shards.
+    shares: Vec<(MemberName, usize)>,
+}
+
 /// An append-only table that maps names to indexes.
 #[derive(Debug, Default)]
 struct NameTable {
@@ -118,6 +131,9 @@ enum Message<'a> {
         /// Indexes into the table of kinds.
         entity_kinds: Vec<usize>,
         idle_entities: usize,
+        /// The names of the kinds of shards and pollers.
+        internal_kinds: BTreeSet<Kind>,
+        sharded: Vec<ShardedRow>,
         names: Vec<String>,
         children: &'a [Row],
         /// Number of children that follow in `More` messages.
@@ -143,6 +159,11 @@ struct Changes {
     kinds: Vec<String>,
     entity_kinds: Vec<usize>,
     idle_entities: usize,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    internal_kinds: BTreeSet<Kind>,
+    /// All sharded kinds, if a shard has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sharded: Option<Vec<ShardedRow>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     names: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -159,6 +180,12 @@ struct Changes {
 #[derive(Debug, Default)]
 pub(crate) struct BatchEncoder {
     acts: bool,
+    /// Whether shards and pollers have rows.
+    shows_internal: bool,
+    roles: Roles,
+    internal_kinds: BTreeSet<Kind>,
+    shards: BTreeMap<ChildId, ChildInfo>,
+    have_shards_changed: bool,
     entity_kinds: BTreeSet<Kind>,
     /// The children that are counted instead of listed.
     idle_entities: BTreeSet<ChildId>,
@@ -194,11 +221,57 @@ impl BatchEncoder {
     /// Discards everything that the next snapshot replaces.
     fn reset(&mut self) {
         let entity_kinds = std::mem::take(&mut self.entity_kinds);
-        *self = Self { acts: self.acts, entity_kinds, ..Self::default() };
+        let Self { acts, shows_internal, .. } = *self;
+        *self = Self { acts, shows_internal, entity_kinds, ..Self::default() };
+    }
+
+    /// Records a shard or poller. Returns whether `child` must have no row.
+    fn fold(&mut self, child: &ChildInfo) -> bool {
+        let Some(role) = self.roles.of(&child.kind) else { return false };
+        self.internal_kinds.insert(child.kind.clone());
+
+        if role == Role::Shard {
+            self.remove_shard(&child.id);
+            self.shards.insert(child.id.clone(), child.clone());
+            self.have_shards_changed = true;
+
+            if let Some(entity) = unhealthy_entity(child) {
+                self.take_child(&entity);
+            }
+        }
+        !self.shows_internal && is_folded(&self.roles, child)
+    }
+
+    /// Forgets the shard `id`, if there is one, and the unhealthy entity that it has reported.
+    fn remove_shard(&mut self, id: &ChildId) {
+        let Some(shard) = self.shards.remove(id) else { return };
+        self.have_shards_changed = true;
+
+        if let Some(entity) = unhealthy_entity(&shard) {
+            self.remove_row(&entity.id);
+        }
+    }
+
+    fn sharded_rows(&mut self) -> Vec<ShardedRow> {
+        self.have_shards_changed = false;
+
+        let items = ShardedItem::all(self.shards.values());
+        let encode = |item: ShardedItem| {
+            let mut row = self.row(&item.child);
+            row.note = if row.is_problem {
+                format!("{} ({})", row.note, item.note())
+            } else {
+                item.note()
+            };
+            ShardedRow { row, shares: item.shares.into_iter().collect() }
+        };
+        items.into_iter().map(encode).collect()
     }
 
     fn take_child(&mut self, child: &ChildInfo) {
-        if is_idle_entity(child, &self.entity_kinds) {
+        if self.fold(child) {
+            self.remove_row(&child.id);
+        } else if is_idle_entity(child, &self.entity_kinds) {
             self.remove_row(&child.id);
             self.idle_entities.insert(child.id.clone());
         } else {
@@ -217,11 +290,19 @@ impl BatchEncoder {
     /// Resets the encoder and encodes a full snapshot.
     fn all(&mut self, members: &[MemberView], children: &[ChildInfo], health: &Health) -> Vec<u8> {
         self.reset();
+        self.roles = Roles::new(members);
+
+        let unfolded: Vec<_> = children.iter().filter(|child| !self.fold(child)).collect();
         let (idle, listed): (Vec<_>, Vec<_>) =
-            children.iter().partition(|child| is_idle_entity(child, &self.entity_kinds));
+            unfolded.into_iter().partition(|child| is_idle_entity(child, &self.entity_kinds));
         self.idle_entities = idle.into_iter().map(|child| child.id.clone()).collect();
-        let rows: Vec<_> = listed.into_iter().map(|child| self.row(child)).collect();
+
+        // Folding has added the rows of unhealthy entities.
+        let mut rows: Vec<_> = std::mem::take(&mut self.rows).into_values().collect();
+        rows.extend(listed.into_iter().map(|child| self.row(child)));
+        let sharded = self.sharded_rows();
         let entity_kinds = self.entity_kind_indexes();
+
         let (children, rest) = rows.split_at(rows.len().min(FIRST_CHUNK));
         let trouble = trouble(health);
         let mut to_come = rest.len();
@@ -234,6 +315,8 @@ impl BatchEncoder {
             kinds: std::mem::take(&mut self.kinds.new),
             entity_kinds,
             idle_entities: self.idle_entities.len(),
+            internal_kinds: self.internal_kinds.clone(),
+            sharded,
             names: std::mem::take(&mut self.names.new),
             children,
             to_come,
@@ -267,8 +350,10 @@ impl Encoder for BatchEncoder {
             self.take_child(child);
         } else if let Event::ChildGone { id } = event {
             self.idle_entities.remove(id);
+            self.remove_shard(id);
             self.remove_row(id);
         } else if let Event::Member(member) = event {
+            self.roles.add_member(member);
             // Within one message, the latest event for a member wins.
             self.changes.left.retain(|(name, _)| name != member.id.name.as_str());
             self.changes.members.push(member.clone());
@@ -299,10 +384,13 @@ impl Encoder for BatchEncoder {
     fn flush(&mut self) -> Vec<u8> {
         self.due = None;
         let changes = std::mem::take(&mut self.changes);
+        let sharded = self.have_shards_changed.then(|| self.sharded_rows());
         let entity_kinds = self.entity_kind_indexes();
         json(&Message::Some(Changes {
             entity_kinds,
             idle_entities: self.idle_entities.len(),
+            internal_kinds: self.internal_kinds.clone(),
+            sharded,
             at: rfc3339(SystemTime::now()),
             kinds: std::mem::take(&mut self.kinds.new),
             names: std::mem::take(&mut self.names.new),
@@ -312,11 +400,19 @@ impl Encoder for BatchEncoder {
     }
 }
 
+#[derive(Debug, Deserialize)]
+pub(crate) struct LiveQuery {
+    #[serde(default)]
+    internal: bool,
+}
+
 pub(crate) async fn stream(
     State(api): State<Interface>,
     Extension(access): Extension<Access>,
+    QueryParams(query): QueryParams<LiveQuery>,
 ) -> Result<Response, ApiError> {
-    respond(&api, BatchEncoder { acts: access == Access::All, ..BatchEncoder::default() })
+    let acts = access == Access::All;
+    respond(&api, BatchEncoder { acts, shows_internal: query.internal, ..BatchEncoder::default() })
 }
 
 #[cfg(test)]
@@ -324,6 +420,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::folding::tests::{member, running};
 
     fn child(id: &str, member: Option<&str>, status: &Value) -> ChildInfo {
         let restarts = if id == "a" { 2 } else { 0 };
@@ -379,6 +476,29 @@ mod tests {
             update(Event::ChildGone { id: children[1].id.clone() }),
             json!([null, ["c"], 1])
         );
+    }
+
+    #[test]
+    fn unhealthy_entity_has_a_row_until_its_shard_is_healthy_or_gone() {
+        let healthy = running("cart@shard/0", "a");
+        let mut reporting = healthy.clone();
+        reporting.unhealthy = Some(r#""cart/ada": disk full"#.to_owned());
+        let children = [reporting, running("feed.list", "a")];
+
+        for event in [Event::Child(healthy.clone()), Event::ChildGone { id: healthy.id }] {
+            let mut encoder = BatchEncoder::default();
+            let all = read(&encoder.all(&[member(&["feed"])], &children, &Health::Healthy));
+            let entity = json!(["cart/ada", 0, 0, UNHEALTHY, 0, "disk full", true, null]);
+            assert_eq!(all["all"]["children"], json!([entity]));
+            let kind =
+                json!({"row": ["cart/*", 0, -1, 2, 0, "sharded: a 100%"], "shares": [["a", 100]]});
+            assert_eq!(all["all"]["sharded"], json!([kind]));
+
+            encoder.take(&event, None);
+            let some = &read(&encoder.flush())["some"];
+            assert_eq!((&some["gone"][0], &some["children"]), (&json!("cart/ada"), &Value::Null));
+            assert!(some["sharded"].is_array(), "{some}");
+        }
     }
 
     #[test]

@@ -47,6 +47,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "problems.js",
     "replicas.js",
     "runs.js",
+    "shares.js",
     "style.css",
     "table.js",
     "words.js",

@@ -108,14 +108,15 @@ async fn count_children(
         kinds.entry(kind.to_string()).or_default().is_entity = true;
     }
     for sharded in supervisor.count_sharded().await? {
-        if let Ok(shards) = shard_kind(sharded.kind.as_str()) {
-            kinds.remove(shards.as_str());
-        }
+        // An unhealthy shard reports at least one running entity.
+        let shards = shard_kind(sharded.kind.as_str()).ok();
+        let shards = shards.and_then(|kind| kinds.remove(kind.as_str())).unwrap_or_default();
 
         let summary = kinds.entry(sharded.kind.to_string()).or_default();
         summary.is_entity = true;
         summary.other = sharded.failing + sharded.quarantined + sharded.paused;
-        summary.unhealthy = sharded.failing + sharded.quarantined + sharded.overdue;
+        summary.unhealthy =
+            sharded.failing + sharded.quarantined + sharded.overdue + shards.unhealthy;
         summary.sharded = Some(sharded);
     }
     Ok(kinds)

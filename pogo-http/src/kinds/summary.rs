@@ -54,8 +54,10 @@ impl ClusterActivity {
     /// Fills in the lists of `summary`. The history has the steps that had ended by `now`.
     pub(super) fn describe(mut self, summary: &mut KindSummary, now: Duration) {
         if let Some(sharded) = &summary.sharded {
-            summary.running = self.running_rows;
-            summary.idle = sharded.entities.saturating_sub(self.running_rows + summary.other);
+            // A deleted entity keeps running for a while.
+            let most = if sharded.is_estimate { u64::MAX } else { sharded.entities };
+            summary.running = self.running_rows.min(most);
+            summary.idle = sharded.entities.saturating_sub(summary.running + summary.other);
             summary.limit_used = self.limit_used;
         }
 

@@ -1,9 +1,12 @@
-//! The table of children. Idle entities are in it only if they match a search.
+//! The table of children. Idle entities are in it only if they match a search, and a sharded kind is one row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pogo::{ChildId, ChildInfo, Status};
-use pogo_http::status::problem;
+use pogo_http::{
+    folding::{Roles, ShardedItem, is_folded, unhealthy_entity},
+    status::problem,
+};
 use ratatui::{
     Frame,
     layout::{Constraint, Rect},
@@ -31,19 +34,31 @@ struct Entry {
     is_problem: bool,
     /// The columns in lower case, one per line.
     text: String,
+    /// The columns of a sharded kind, which `info` alone does not determine.
+    sharded: Option<Box<[String; 5]>>,
 }
 
 impl Entry {
     fn new(info: ChildInfo) -> Self {
         let columns = display::child(&info);
-        let [_, _, _, status, _] = &columns;
+        Self::with_columns(info, &columns)
+    }
+
+    fn of_sharded_kind(item: ShardedItem) -> Self {
+        let columns = display::sharded_kind(&item);
+        let entry = Self::with_columns(item.child, &columns);
+        Self { sharded: Some(Box::new(columns)), ..entry }
+    }
+
+    fn with_columns(info: ChildInfo, columns: &[String; 5]) -> Self {
+        let [_, _, _, status, _] = columns;
         let rank = match severity(status) {
             Some(Severity::Failing) => 0,
             Some(Severity::Changing) => 1,
             Some(Severity::Healthy) | None => 2,
         };
         let is_problem = problem(&info).is_some();
-        Self { info, rank, is_problem, text: columns.join("\n").to_lowercase() }
+        Self { info, rank, is_problem, text: columns.join("\n").to_lowercase(), sharded: None }
     }
 
     fn is_idle_entity(&self, entity_kinds: &BTreeSet<String>) -> bool {
@@ -56,6 +71,10 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Children {
     listed: BTreeMap<ChildId, Entry>,
+    /// The shards and pollers that are not listed.
+    folded: BTreeMap<ChildId, ChildInfo>,
+    pub(super) roles: Roles,
+    pub(super) shows_internal: bool,
     /// The idle entities of the latest search.
     found: Vec<Entry>,
     entity_kinds: BTreeSet<String>,
@@ -68,12 +87,20 @@ pub(super) struct Children {
 impl Children {
     pub(super) fn replace(&mut self, children: Vec<ChildInfo>) {
         self.listed.clear();
+        self.folded.clear();
         for child in children {
             self.put(child);
         }
     }
 
     pub(super) fn put(&mut self, child: ChildInfo) {
+        if !self.shows_internal && is_folded(&self.roles, &child) {
+            self.listed.remove(&child.id);
+            self.folded.insert(child.id.clone(), child);
+            return;
+        }
+
+        self.folded.remove(&child.id);
         let entry = Entry::new(child);
         if entry.is_idle_entity(&self.entity_kinds) {
             self.listed.remove(&entry.info.id);
@@ -84,7 +111,13 @@ impl Children {
 
     pub(super) fn remove(&mut self, id: &ChildId) {
         self.listed.remove(id);
+        self.folded.remove(id);
         self.found.retain(|entry| entry.info.id != *id);
+    }
+
+    /// Returns whether `kind` is that of shards or pollers, and those are not shown.
+    pub(super) fn hides_kind(&self, kind: &str) -> bool {
+        !self.shows_internal && kind.parse().is_ok_and(|kind| self.roles.of(&kind).is_some())
     }
 
     pub(super) fn set_entity_kinds(&mut self, kinds: BTreeSet<String>) {
@@ -120,26 +153,36 @@ impl Children {
         loads
     }
 
+    /// Returns the rows that replace the shards: one for each kind, and one for each unhealthy entity.
+    fn sharded_entries(&self) -> Vec<Entry> {
+        let kinds = ShardedItem::all(self.folded.values()).into_iter().map(Entry::of_sharded_kind);
+        kinds.chain(self.folded.values().filter_map(unhealthy_entity).map(Entry::new)).collect()
+    }
+
     /// Returns the children that match `search`, with failing ones first and idle entities last.
-    fn matches(&self, search: &str) -> Vec<&Entry> {
+    fn matches<'a>(&'a self, sharded: &'a [Entry], search: &str) -> Vec<&'a Entry> {
         let search = search.to_lowercase();
-        let is_found =
-            |entry: &&Entry| !search.is_empty() && !self.listed.contains_key(&entry.info.id);
+        let is_found = |entry: &&Entry| {
+            !search.is_empty()
+                && !self.listed.contains_key(&entry.info.id)
+                && sharded.iter().all(|other| other.info.id != entry.info.id)
+        };
         let is_match = |entry: &&Entry| {
             entry.text.contains(&search)
                 || self.notes.get(&entry.info.id).is_some_and(|note| note.contains(&search))
         };
-        let all = self.listed.values().chain(self.found.iter().filter(is_found));
+        let all =
+            sharded.iter().chain(self.listed.values()).chain(self.found.iter().filter(is_found));
         let mut matches: Vec<_> = all.filter(is_match).collect();
         // The sort is stable, so rows of equal rank stay ordered by id.
         matches.sort_by_key(|entry| entry.rank);
         matches
     }
 
-    fn title(&self, search: &str, matches: usize) -> String {
-        let problems = self.listed.values().filter(|entry| entry.is_problem).count();
+    fn title(&self, sharded: &[Entry], search: &str, matches: usize) -> String {
+        let problems = self.listed.values().chain(sharded).filter(|entry| entry.is_problem).count();
         let counts = if self.entity_kinds.is_empty() {
-            format!("{matches} of {}", self.listed.len())
+            format!("{matches} of {}", self.listed.len() + sharded.len())
         } else if search.is_empty() {
             format!("{matches} without idle entities")
         } else if self.found.len() < SEARCH_LIMIT {
@@ -158,13 +201,16 @@ impl Children {
         search: &str,
         top: &mut usize,
     ) {
-        let matches = self.matches(search);
+        let sharded = self.sharded_entries();
+        let matches = self.matches(&sharded, search);
         let height = usize::from(area.height.saturating_sub(3));
         *top = (*top).min(matches.len().saturating_sub(height));
-        let visible = matches.iter().skip(*top).take(height).map(|entry| &entry.info);
-        let has_app_status = visible.clone().any(|child| child.finding.is_some());
-        let rows =
-            visible.map(|child| cells(&display::child_with_note(child, self.notes.get(&child.id))));
+        let visible = matches.iter().skip(*top).take(height);
+        let has_app_status = visible.clone().any(|entry| entry.info.finding.is_some());
+        let rows = visible.map(|Entry { info, sharded, .. }| match sharded {
+            Some(columns) => cells(columns),
+            None => cells(&display::child_with_note(info, self.notes.get(&info.id))),
+        });
         let widths = [
             Constraint::Fill(3),
             Constraint::Fill(2),
@@ -172,7 +218,7 @@ impl Children {
             Constraint::Fill(5),
             Constraint::Length(8),
         ];
-        let block = Block::bordered().title(self.title(search, matches.len()));
+        let block = Block::bordered().title(self.title(&sharded, search, matches.len()));
         frame.render_widget(
             Table::new(rows, widths).header(head(display::CHILD)).block(block),
             area,

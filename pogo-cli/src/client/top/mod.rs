@@ -35,12 +35,12 @@ const FRAME: Duration = Duration::from_millis(100);
 /// Interval between redraws while a row may show a relative time.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 
-pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
+pub(super) async fn show(client: &Client, shows_internal: bool) -> Result<Answered, ClientError> {
     // Connect before switching to the alternate screen, so that an error stays visible.
     // Agents before 0.5.0 ignore the parameter, and send their idle entities.
     let events = client.agent.open("/v1/events?idle_entities=false").await?;
     let mut terminal = ratatui::try_init()?;
-    let ended = follow(client, events, &mut terminal).await;
+    let ended = follow(client, events, View::new(shows_internal), &mut terminal).await;
     ratatui::restore();
     ended
 }
@@ -49,10 +49,10 @@ pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
 async fn follow(
     client: &Client,
     mut events: Incoming,
+    mut view: View,
     terminal: &mut DefaultTerminal,
 ) -> Result<Answered, ClientError> {
     let mut input = input();
-    let mut view = View::default();
     let mut lines = Lines::default();
     let (query, queries) = watch::channel(None);
     let mut updates = pin!(polls::updates(client, queries));

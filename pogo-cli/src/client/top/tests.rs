@@ -164,3 +164,38 @@ fn unchanged_responses_need_no_redraw() {
     assert!(drawn(&mut view).contains("cannot update the kinds: timed out"));
     assert!(view.apply(kinds(true, 1)));
 }
+
+#[test]
+fn shards_and_pollers_are_listed_only_on_request() {
+    let member = json!({"id": {"name": "m", "incarnation": 1, "boot": format!("{:032x}", 1)}, "status": "active",
+        "cordoned": false, "weight": 1, "labels": {}, "kinds": ["feed"], "version": "1", "is_me": true});
+    let mut children = ["cart@shard/0", "cart@shard/1", "feed.list", "feed/1"].map(|id| {
+        let mut child = child(id, &json!({"state": "running"}));
+        child["kind"] = json!(id.split('/').next());
+        child
+    });
+    children[1]["member"] = json!("n");
+    children[1]["unhealthy"] = json!(r#""cart/ada": disk full"#);
+
+    let screen = |shows_internal| {
+        let mut view = View::new(shows_internal);
+        view.take(
+            &json!({"event": "snapshot", "members": [member], "children": children}).to_string(),
+        );
+        words(&drawn_in(&mut view, 140, 20))
+    };
+
+    let folded = screen(false);
+    for expected in [
+        "cart/* cart 2 members running (sharded: m 50%, n 50%)",
+        "cart/ada cart n unhealthy: disk full",
+        "m active 1 ",
+        "problems: 1",
+    ] {
+        assert!(folded.contains(expected), "{expected}: {folded}");
+    }
+    assert!(!folded.contains("@shard") && !folded.contains("feed.list"), "{folded}");
+
+    let all = screen(true);
+    assert!(all.contains("cart@shard/1") && all.contains("feed.list"), "{all}");
+}

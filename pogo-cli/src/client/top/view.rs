@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, mem::replace};
 
 use pogo::{ChildId, ChildInfo, MemberView};
+use pogo_http::folding::Roles;
 use ratatui::{
     Frame,
     crossterm::event::{KeyCode, KeyEvent, KeyModifiers},
@@ -50,6 +51,12 @@ struct Snapshot {
 }
 
 impl View {
+    pub(super) fn new(shows_internal: bool) -> Self {
+        let mut view = Self::default();
+        view.children.shows_internal = shows_internal;
+        view
+    }
+
     /// Applies one JSON event from the agent. Returns whether the screen may have changed.
     pub(super) fn take(&mut self, event: &str) -> bool {
         serde_json::from_str(event).ok().and_then(|event| self.take_value(event)).is_some()
@@ -59,6 +66,7 @@ impl View {
         match event.get("event")?.as_str()? {
             "snapshot" => {
                 let all: Snapshot = serde_json::from_value(event).ok()?;
+                self.children.roles = Roles::new(&all.members);
                 let member = |it: MemberView| (it.id.name.to_string(), it);
                 self.members = all.members.into_iter().map(member).collect();
                 self.children.replace(all.children);
@@ -67,6 +75,7 @@ impl View {
             "child" => self.children.put(serde_json::from_value(event).ok()?),
             "member" => {
                 let member: MemberView = serde_json::from_value(event).ok()?;
+                self.children.roles.add_member(&member);
                 self.members.insert(member.id.name.to_string(), member);
             }
             "child-gone" => self.children.remove(&ChildId::deserialize(event.get("id")?).ok()?),
@@ -79,7 +88,8 @@ impl View {
     /// Applies the result of a periodic request. Returns whether the screen may have changed.
     pub(super) fn apply(&mut self, update: Update) -> bool {
         match update {
-            Update::Kinds(Ok(summary)) => {
+            Update::Kinds(Ok(mut summary)) => {
+                summary.kinds.retain(|kind| !self.children.hides_kind(&kind.kind));
                 let entities = summary.kinds.iter().filter(|it| it.is_entity);
                 self.children.set_entity_kinds(entities.map(|it| it.kind.clone()).collect());
                 let has_changed = replace(&mut self.kinds, KindTables::new(&summary)) != self.kinds;
