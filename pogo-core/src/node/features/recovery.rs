@@ -55,9 +55,9 @@ impl Node {
 }
 
 #[cfg(feature = "runtime")]
-impl crate::node::Inspect<'_> {
+impl<'a> crate::node::Inspect<'a> {
     /// Returns the kinds whose forks the store had lost when this member last joined.
-    pub(crate) fn kinds_with_lost_forks(self) -> BTreeSet<Kind> {
-        self.node().recovery.kinds_with_lost_forks.clone()
+    pub(crate) const fn kinds_with_lost_forks(self) -> &'a BTreeSet<Kind> {
+        &self.node().recovery.kinds_with_lost_forks
     }
 }

@@ -1,6 +1,9 @@
 //! Support for the other crates of this workspace. Any release may change or remove these items.
 
-pub mod roles;
+/// Decides which children are internal.
+pub mod roles {
+    pub use crate::runtime::operations::roles::{Role, Roles, unhealthy_entity};
+}
 pub mod sharding;
 
 use std::{

@@ -188,7 +188,7 @@ impl<B> Supervisor<B> {
 
     /// Records the kinds whose forks the store has lost. The status has reported those forks until now.
     async fn record_lost_forks(&self) -> Result<(), SnapshotError> {
-        let kinds = self.read(move |node| node.kinds_with_lost_forks()).await?;
+        let kinds = self.read(|node| node.kinds_with_lost_forks().clone()).await?;
         if kinds.is_empty() {
             return Ok(());
         }

@@ -12,6 +12,7 @@ pub(super) mod mode_changes;
 pub(super) mod polled_list;
 pub(super) mod reachability;
 pub(super) mod removed_kinds;
+pub(super) mod roles;
 pub(super) mod row_cost;
 pub(super) mod rows;
 pub(super) mod shards;

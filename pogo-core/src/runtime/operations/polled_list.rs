@@ -53,11 +53,6 @@ pub(in crate::runtime) fn poller_name(kind: &str) -> String {
     format!("{kind}{POLLER_SUFFIX}")
 }
 
-/// Returns whether the child is the poller of a list.
-pub(in crate::runtime) fn is_poller(id: &ChildId, kind: &Kind) -> bool {
-    id.as_str() == kind.as_str() && kind.as_str().strip_suffix(".list").is_some()
-}
-
 /// Changes the settings of a spec.
 pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
 

@@ -62,7 +62,7 @@ impl Groups {
     ) {
         // Calls wake and delete entities all day, which is no event for the cluster.
         let change = self.change.as_ref().filter(|(_, at)| now.since(*at) < AFTERMATH);
-        let is_routine = stop.map_or(change.is_none(), |reason| *reason == StopReason::Terminated);
+        let is_routine = matches!((stop, change), (None, None) | (Some(StopReason::Terminated), _));
         if is_routine && node.is_on_demand(id) {
             return;
         }

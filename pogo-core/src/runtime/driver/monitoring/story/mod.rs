@@ -11,7 +11,7 @@ use crate::{
     id::{ChildId, Kind},
     invisible::Escaped,
     node::{Event, Inspect, StopReason},
-    runtime::operations::polled_list::is_poller,
+    runtime::operations::roles::{Role, Roles},
     time::Timestamp,
 };
 
@@ -119,7 +119,10 @@ fn logged_kind<'a>(id: &ChildId, node: Inspect<'a>) -> Option<&'a Kind> {
     if !tracing::enabled!(target: LOG, tracing::Level::INFO) {
         return None;
     }
-    node.kind_of_run(id).filter(|kind| !is_poller(id, kind))
+
+    let kind = node.kind_of_run(id)?;
+    let is_poller = is_job(id, kind) && Roles::new(&node.members()).of(kind) == Some(Role::Poller);
+    (!is_poller).then_some(kind)
 }
 
 fn own_name(node: Inspect<'_>) -> Escaped<&str> {
