@@ -169,7 +169,7 @@ impl Connection {
 }
 
 /// Returns a denial or a configuration error if there is one, and otherwise the reason of each host.
-fn combined(errors: Vec<MembershipError>) -> MembershipError {
+pub(crate) fn combined(errors: Vec<MembershipError>) -> MembershipError {
     let mut reasons = Vec::new();
     for error in errors {
         let MembershipError::Unavailable { reason, .. } = error else { return error };
@@ -210,7 +210,7 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
 
 /// The properties of a server.
 #[derive(Debug)]
-struct Server {
+pub(crate) struct Server {
     version: i32,
     encoding: String,
     is_standby: bool,
@@ -221,7 +221,7 @@ struct Server {
 }
 
 impl Server {
-    async fn read(lane: &Lane, config: &PostgresConfig) -> Result<Self, StoreError> {
+    pub(crate) async fn read(lane: &Lane, config: &PostgresConfig) -> Result<Self, StoreError> {
         let query = format!(
             "SELECT current_setting('server_version_num')::integer / 10000 AS version, \
                  current_setting('server_encoding') AS encoding, pg_is_in_recovery() AS is_standby, \
@@ -240,7 +240,7 @@ impl Server {
         })
     }
 
-    fn check(&self, config: &PostgresConfig) -> Result<(), StoreError> {
+    pub(crate) fn check(&self, config: &PostgresConfig) -> Result<(), StoreError> {
         let Self { version, encoding, .. } = self;
         let reason = if *version < MIN_VERSION {
             format!(

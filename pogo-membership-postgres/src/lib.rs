@@ -5,7 +5,7 @@
 //! 1. Every request is one `CALL`, which commits before the server waits for the client.
 //! 2. No result counts until a later commit has confirmed it on the disk and on the synchronous standbys.
 //!
-//! See [`PostgresOnly`] for the URL parameters, and [`Schema`] for the SQL that migrates the tables. In the source, `sql/`
+//! See [`PostgresOnly`] for the URL parameters, and [`migrate`] or [`Schema`] for the migration of the tables. In the source, `sql/`
 //! has the tables and procedures. The session's protocol is in `pogo_core::store::log_store`.
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
@@ -21,6 +21,7 @@ mod holds;
 mod lane;
 mod maintenance;
 mod membership;
+mod migration;
 mod pacing;
 mod pool;
 mod reader;
@@ -38,7 +39,11 @@ mod writes;
 pub use pogo_core::store::EpochError;
 
 pub use self::{
-    config::PostgresConfig, epoch::Epoch, membership::PostgresMembership, schema::Schema,
+    config::PostgresConfig,
+    epoch::Epoch,
+    membership::PostgresMembership,
+    migration::{MigrateError, migrate},
+    schema::Schema,
     url::PostgresOnly,
 };
 

@@ -131,6 +131,14 @@ impl Schema {
         )
     }
 
+    /// Returns the transaction of [`migrate`](crate::migrate). It does not depend on the role's default settings.
+    pub(crate) fn migration(&self, cluster: &ClusterName) -> String {
+        format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on;\n{}",
+            self.script(&[cluster.as_str()])
+        )
+    }
+
     /// Returns the instruction for creating or upgrading the schema.
     pub(crate) fn remedy(&self, cluster: &ClusterName) -> String {
         let command = Advice::new("schema").option("--schema", self).option("--cluster", cluster);

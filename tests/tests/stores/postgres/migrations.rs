@@ -2,6 +2,7 @@
 
 use std::{cell::Cell, future::ready, process::Command};
 
+use pogo_conformance::free_address;
 use pogo_core::{
     id::ClusterName,
     membership::{ExpelOutcome, MembershipError},
@@ -9,7 +10,7 @@ use pogo_core::{
     store::first_epoch,
     time::WallTime,
 };
-use pogo_membership_postgres::Schema;
+use pogo_membership_postgres::{Schema, migrate};
 
 use super::{CLUSTER, PostgresServer, access::pogo, backend, create, quiet_member};
 use crate::{
@@ -112,6 +113,32 @@ async fn migration_initializes_each_epoch_once() {
         server.sql(&migration).await;
         assert!(expected.contains(&(claim(&member, "one").await >> 48)));
     }
+}
+
+#[tokio::test]
+async fn members_migrate_from_rust_at_the_same_time() {
+    let server = PostgresServer::start().await;
+    let hosts = format!("{},{}", free_address().unwrap(), server.endpoint());
+    let url = format!("postgres://shop@{hosts}/shop?schema=jobs&cluster={CLUSTER}");
+
+    tokio::try_join!(migrate(&url), migrate(&url)).unwrap();
+
+    assert_eq!(server.sql("SELECT jobs.schema_version()").await, Schema::VERSION.to_string());
+    let member = Member::join(&backend(&url), CLUSTER, "one").await;
+    assert!(claim(&member, "one").await >> 48 > 0, "the cluster should have an epoch");
+}
+
+#[tokio::test]
+async fn migration_from_rust_needs_the_owner_only_for_an_upgrade() {
+    let server = start_with_first_version().await;
+    let url = |user| format!("postgres://{user}@{}/shop", server.endpoint());
+
+    let error = migrate(&url("shop")).await.unwrap_err().to_string();
+    assert!(error.contains("may not create or upgrade") && error.contains("owner"), "{error}");
+
+    migrate(&url("postgres")).await.unwrap();
+    assert_eq!(server.sql(VERSION).await, Schema::VERSION.to_string());
+    migrate(&url("shop")).await.unwrap();
 }
 
 #[tokio::test]
