@@ -22,7 +22,10 @@ use pogo_core::{
 use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
 use crate::{
-    auth::{self, Guard, token::Tokens},
+    auth::{
+        self, Guard,
+        token::{TokenError, Tokens},
+    },
     dashboard::{self, live},
     deploys::{
         self,
@@ -111,6 +114,12 @@ pub enum ServeError {
         /// The I/O error.
         source: io::Error,
     },
+    /// A token in the environment is invalid.
+    #[error(transparent)]
+    Token(TokenError),
+    /// The operating system refused a signal handler.
+    #[error("cannot install the handlers for SIGTERM and Ctrl-C: {0}")]
+    Signal(#[source] io::Error),
 }
 
 /// Serves a member's HTTP API and dashboard at `address`, such as `127.0.0.1:7900`.

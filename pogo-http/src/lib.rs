@@ -1,7 +1,7 @@
 //! HTTP API and web dashboard for inspecting and operating a Pogo cluster.
 //!
-//! Most services only need [`serve`], which the `pogo` crate offers as `pogo::http::serve` with its
-//! `http` feature. To listen before the member has joined, as the agent does, build an
+//! Most services only need [`serve_until_shutdown`], or [`serve`] if they have no routes of their own. The `pogo`
+//! crate offers both with its `http` feature. To listen before the member has joined, as the agent does, build an
 //! [`Interface`] directly. To add the API to an existing axum server, use [`router`].
 //!
 //! Every error response is a JSON object with a human-readable `error` and a machine-readable
@@ -51,7 +51,11 @@ pub use self::{
     entity_routes::{EntityRoutes, EntityRoutesError},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
     output::buffers::{Line, Output, Pen},
-    server::{Server, nested::router},
+    server::{
+        Server,
+        application::{Serving, serve_until_shutdown},
+        nested::router,
+    },
 };
 
 /// The `tracing` target for all log messages from this crate.

@@ -1,5 +1,8 @@
 //! Serves the HTTP API and dashboard from an application that embeds Pogo.
 //!
+//! If the application has an axum router, [`serve_until_shutdown`] serves both on one port, and handles SIGTERM.
+//! Otherwise, give the API its own port:
+//!
 //! ```
 //! # async fn example(supervisor: pogo::Supervisor) -> Result<(), Box<dyn std::error::Error>> {
 //! let _dashboard = pogo::http::serve(&supervisor, "127.0.0.1:7900").await?;
@@ -42,10 +45,40 @@ use std::sync::Arc;
 pub use pogo_http::{Certificates, TlsError};
 pub use pogo_http::{
     DEFAULT_ADDRESS, EntityRoutes, EntityRoutesError, Figures, Interface, Line, Output, Pen,
-    ServeError, Server, Settings, Token, TokenError, Tokens,
+    ServeError, Server, Serving, Settings, Token, TokenError, Tokens,
 };
+use tokio::net::TcpListener;
 
 use crate::SupervisorOver;
+
+/// Serves `app` until SIGTERM or Ctrl-C, completes the requests in progress, and then leaves the cluster.
+///
+/// The API, dashboard and probes of `member` are mounted under `/pogo`. The API requires the token in `POGO_HTTP_TOKEN`.
+/// If that variable is not set, it serves only direct clients on loopback.
+///
+/// [`Serving`] has the options, the errors and the order of the shutdown. To use another server, combine [`router`],
+/// [`shutdown_requested`](crate::Supervisor::shutdown_requested) and [`leave`](crate::Supervisor::leave).
+///
+/// # Examples
+/// ```
+/// use axum::{Router, routing::get};
+///
+/// # async fn example(member: pogo::Supervisor) -> pogo::Exit {
+/// let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
+/// let app = Router::new().route("/", get(|| async { "hello" }));
+/// pogo::http::serve_until_shutdown(&member, listener, app).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias("graceful_shutdown", "SIGTERM"))]
+pub fn serve_until_shutdown<B>(
+    member: &SupervisorOver<B>,
+    listener: TcpListener,
+    app: axum::Router,
+) -> Serving {
+    pogo_http::serve_until_shutdown(member, listener, app)
+        .settings(with_traffic_metrics(Settings::default()))
+}
 
 /// Serves the HTTP API and dashboard of `member` on `address`, such as `127.0.0.1:7900`.
 ///

@@ -10,6 +10,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod backends;
+mod call_all;
 #[cfg(feature = "http")]
 pub mod http;
 mod metrics;
@@ -22,7 +23,10 @@ pub use pogo_core::{
     spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown, limits},
 };
 
-pub use self::modules::{backend, child, cluster, error, monitor, snapshot};
+pub use self::{
+    call_all::SupervisorExt,
+    modules::{backend, child, cluster, error, monitor, snapshot},
+};
 
 // The other names that 0.2.0 had here. The documentation shows them in the modules. Rustdoc would not hide a glob.
 #[doc(hidden)]
@@ -100,7 +104,7 @@ pub use pogo_membership_gossip as gossip;
 /// The libp2p backend: configuration, peer identities and traffic statistics.
 #[cfg(feature = "libp2p")]
 pub use pogo_membership_libp2p as libp2p;
-/// The PostgreSQL backend: configuration, the schema and the fencing token epoch.
+/// The PostgreSQL backend: configuration, the schema, its migration and the fencing token epoch.
 #[cfg(any(feature = "postgres", feature = "postgres-ring"))]
 pub use pogo_membership_postgres as postgres;
 /// The Redis backend: configuration and the fencing token epoch.
@@ -214,7 +218,8 @@ pub mod memory {
     not(feature = "http"),
     doc = "[`http::EntityRoutes`]: crate#next-steps",
     doc = "[`http::router`]: crate#next-steps",
-    doc = "[`http::serve`]: crate#next-steps"
+    doc = "[`http::serve`]: crate#next-steps",
+    doc = "[`http::serve_until_shutdown`]: crate#next-steps"
 )]
 #[cfg_attr(
     not(feature = "schedule"),
@@ -231,7 +236,7 @@ pub mod prelude {
     #[doc(no_inline)]
     pub use crate::{
         Args, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken,
-        Listing, Restart, Shutdown, StopReason, Supervisor,
+        Listing, Restart, Shutdown, StopReason, Supervisor, SupervisorExt as _,
     };
 }
 

@@ -11,6 +11,8 @@ pub mod child {
         },
         spec::{AppStatus, Handover, Labels, PlacementRules},
     };
+
+    pub use crate::call_all::CallingAll;
 }
 
 /// Members, and the options and results of requests to the cluster.
@@ -58,6 +60,8 @@ pub mod error {
         },
         spec::{AppStatusError, SpecError},
     };
+
+    pub use crate::call_all::CallAllError;
 }
 
 /// Types for implementing a custom backend, and for selecting it by URL.

@@ -3,6 +3,7 @@
 //! At the connection limit, a new connection evicts the one that has been idle longest. If none is
 //! idle, a small reserve still serves health probes and returns `busy` for other requests.
 
+pub(crate) mod application;
 pub(crate) mod concurrency;
 pub(crate) mod connection;
 pub(crate) mod nested;

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod call_all;
 mod limits;
 mod members;
 mod metrics;
