@@ -12,7 +12,7 @@
 //! Give each further member its own `data` directory, and add `seeds=127.0.0.1:7946`. The directory
 //! lets a restarted member find the others before it serves requests.
 
-use std::{collections::VecDeque, env, error::Error, net::SocketAddr, time::Duration};
+use std::{collections::VecDeque, env, error::Error, time::Duration};
 
 use axum::{
     Json, Router,
@@ -24,12 +24,11 @@ use axum::{
 use futures_util::{Stream, StreamExt};
 use pogo::{
     entity::{Context, EntityError},
-    http::{Settings, Token},
     prelude::*,
     schedule::{Schedule, ScheduleState},
 };
 use serde::{Deserialize, Serialize};
-use tokio::{net::TcpListener, sync::oneshot, time::timeout};
+use tokio::net::TcpListener;
 
 /// How long a room lasts without a message.
 const ROOM_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -145,36 +144,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
 
-    let mut settings = Settings::default();
-    settings.tokens.all = Token::find(None)?;
-
     let member = Supervisor::builder("chat")
         .backend(backend)
         .kind(Room::kind())
         .kind(Tenant)
         .start()
         .await?;
-    let shutdown = member.shutdown_requested();
 
     let app = Router::new()
         .route("/rooms/{name}", get(history).post(post).layer(DefaultBodyLimit::max(1024)))
         .route("/rooms/{name}/live", get(live))
         .route("/tenants/{revision}", put(set_tenants))
-        .nest_service("/pogo", pogo::http::router(&member, settings))
-        .with_state(member.clone())
-        .into_make_service_with_connect_info::<SocketAddr>();
-    tracing::info!("listening on http://{}", listener.local_addr()?);
+        .with_state(member.clone());
 
-    let (accepting, closed) = oneshot::channel::<()>();
-    let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
-    let server = tokio::spawn(server.into_future());
-
-    shutdown.await?;
-    // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
-    drop(accepting);
-    drop(timeout(Duration::from_secs(5), server).await);
-
-    let report = member.leave().await;
+    let report = pogo::http::serve_until_shutdown(&member, listener, app).await?;
     tracing::info!(moved = report.map(|report| report.children.moved.len()), "left the cluster");
     Ok(())
 }

@@ -9,7 +9,6 @@
 mod jobs;
 mod order;
 mod routes;
-mod server;
 
 use std::{env, time::Duration};
 
@@ -26,6 +25,7 @@ async fn main() -> Exit {
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:3000".into());
     let pool = PgPool::connect(&database).await?;
     let listener = TcpListener::bind(address).await?;
+    pogo::postgres::migrate(&backend).await?;
 
     // Each closure owns a clone of the pool, and gives a further clone to each run.
     let load_currencies = {
@@ -50,5 +50,6 @@ async fn main() -> Exit {
         .start()
         .await?;
 
-    server::serve(listener, routes::router(&member), &member).await
+    pogo::http::serve_until_shutdown(&member, listener, routes::router(&member)).await?;
+    Ok(())
 }

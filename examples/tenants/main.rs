@@ -1,4 +1,5 @@
-//! An axum service that runs one worker for each tenant in PostgreSQL, and never two, on any backend.
+//! An axum service that runs one worker for each tenant in PostgreSQL, and never two, on any backend. It also has a
+//! singleton, a scheduled job and a sharded entity.
 //!
 //! ```text
 //! DB=postgres://shop@127.0.0.1/shop
@@ -17,8 +18,10 @@
 //! Put a password into `PGPASSWORD`. For TLS to the service's database, enable a TLS feature of sqlx. `LISTEN` sets the HTTP
 //! address. The dashboard and the probes are below `/pogo`, and `POGO_HTTP_TOKEN` protects the dashboard.
 
+mod cart;
 mod database;
 mod files;
+mod jobs;
 mod postgres;
 mod service;
 mod worker;

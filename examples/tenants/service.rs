@@ -1,22 +1,20 @@
-//! Joins the cluster, follows the list of tenants, serves HTTP and shuts down.
+//! Declares the jobs, joins the cluster and serves HTTP.
 
-use std::{env, io, net::SocketAddr, time::Duration};
+use std::{env, io, time::Duration};
 
 use axum::{
     Json, Router,
     extract::{Path, State},
     http::StatusCode,
-    routing::get,
+    routing::{get, post},
 };
-use pogo::{
-    CallError,
-    http::{Settings, Token},
-    prelude::*,
-};
-use tokio::{net::TcpListener, sync::oneshot, time::timeout};
+use pogo::{CallError, prelude::*, schedule::Schedule};
+use tokio::net::TcpListener;
 
 use crate::{
+    cart::{self, Cart},
     database::{Database, Tenant},
+    jobs,
     worker::{Report, Worker},
 };
 
@@ -31,8 +29,10 @@ pub(crate) async fn run<D: Database>(database: D) -> Exit {
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
 
-    let mut settings = Settings::default();
-    settings.tokens.all = Token::find(None)?;
+    let send_invoices = {
+        let database = database.clone();
+        move |run| jobs::send_invoices(database.clone(), run)
+    };
 
     // For workers that answer no calls, `tasks_from` replaces `kind` and `declare_from`.
     let member = Supervisor::builder("tenants")
@@ -43,27 +43,17 @@ pub(crate) async fn run<D: Database>(database: D) -> Exit {
         .max_load(1.1)
         .cost_of(Worker::<D>::KIND, |tenant: &Tenant| tenant.cost)
         .max_starts(Worker::<D>::KIND, CONCURRENT_STARTS)
+        .singleton("monitor", jobs::monitor::<D>)
+        .cron("invoices", Schedule::new("0 3 * * *")?.attempts(3), send_invoices)
+        .kind(Cart::kind())
         .start()
         .await?;
-    let shutdown = member.shutdown_requested();
 
-    // The readiness probe is `/pogo/readyz/rollout`.
     let app = Router::new()
         .route("/tenants/{name}", get(report::<D>))
-        .nest_service("/pogo", pogo::http::router(&member, settings))
-        .with_state(member.clone())
-        .into_make_service_with_connect_info::<SocketAddr>();
-
-    let (accepting, closed) = oneshot::channel::<()>();
-    let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
-    let server = tokio::spawn(server.into_future());
-
-    shutdown.await?;
-    // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
-    drop(accepting);
-    drop(timeout(Duration::from_secs(5), server).await);
-
-    member.leave().await;
+        .route("/carts/{user}", post(cart::add_item))
+        .with_state(member.clone());
+    pogo::http::serve_until_shutdown(&member, listener, app).await?;
     Ok(())
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Report {
     batch: i64,
     /// The offset at which this run began.
     resumed_at: i64,
-    offset: i64,
+    pub(crate) offset: i64,
 }
 
 impl<D: Database> Callable for Worker<D> {

@@ -47,12 +47,19 @@ fn service_shows_every_file_of_the_shop() {
         include_str!("../shop/jobs.rs"),
         order,
         include_str!("../shop/routes.rs"),
-        include_str!("../shop/server.rs"),
         test,
     ];
 
     assert_eq!(blocks(SERVICE, "rust"), files.map(without_header));
     assert_eq!(blocks(SERVICE, "sql"), [include_str!("../shop/migration.sql")]);
+}
+
+#[test]
+fn installed_command_has_the_feature_of_pogo_schema() {
+    for page in [include_str!("../../README.md"), SERVICE] {
+        let install = page.lines().find(|line| line.contains("cargo install")).expect("a command");
+        assert!(install.contains("pogo-cli --features postgres"), "{install}");
+    }
 }
 
 #[test]

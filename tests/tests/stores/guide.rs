@@ -95,7 +95,6 @@ async fn shop_works_as_the_guide_describes() {
 
     // The fixture gives the role unusual defaults, which the shop's own queries do not expect.
     server.sql("ALTER ROLE shop RESET ALL").await;
-    server.sql(&format!("SET ROLE shop; {}", pogo(api, "schema").await)).await;
     server.sql(&format!("SET ROLE shop; {MIGRATION}")).await;
 
     let mut members = Vec::new();
@@ -117,7 +116,7 @@ async fn shop_works_as_the_guide_describes() {
     shows(&server, "SELECT * FROM sales", "17|250").await;
 
     for (arguments, _) in commands(&page, "pogo ") {
-        if !arguments.starts_with("schema") && !arguments.starts_with('=') {
+        if !arguments.starts_with('=') {
             pogo(api, arguments).await;
         }
     }

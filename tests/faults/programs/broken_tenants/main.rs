@@ -1,11 +1,17 @@
 //! A release of the example `tenants` that has renamed a field of the workers' state.
 
 #[cfg(target_os = "linux")]
+#[path = "../../../../examples/tenants/cart.rs"]
+mod cart;
+#[cfg(target_os = "linux")]
 #[path = "../../../../examples/tenants/database.rs"]
 mod database;
 #[cfg(target_os = "linux")]
 #[path = "../../../../examples/tenants/files.rs"]
 mod files;
+#[cfg(target_os = "linux")]
+#[path = "../../../../examples/tenants/jobs.rs"]
+mod jobs;
 #[cfg(target_os = "linux")]
 mod renamed;
 #[cfg(target_os = "linux")]

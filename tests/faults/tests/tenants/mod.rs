@@ -46,6 +46,23 @@ fn workers_never_overlap_on_gossip() {
 }
 
 #[test]
+fn singleton_scheduled_job_and_carts_run_beside_the_workers() {
+    let mut service = with_workers(Backend::Postgres);
+    assert_eq!(service.send(0, "POST", "/carts/17").unwrap(), "1");
+    service.update(0);
+    assert_eq!(service.send(1, "POST", "/carts/17").unwrap(), "2");
+
+    service.pogo(1, "trigger invoices --wait").unwrap();
+    assert!(service.log_line("sending an invoice").is_some());
+
+    let saved = service.pogo(1, "snapshot save snapshot").unwrap();
+    assert!(saved.contains("exact") && !saved.contains("not exact"), "{saved}");
+
+    poll("the monitor has run", || service.log_line("the workers' progress").ok_or(()));
+    poll("the status is clean", || service.pogo(1, "status"));
+}
+
+#[test]
 fn overlap_would_be_noticed() {
     let service = Service::start(Backend::Redis);
     let slots = service.cluster.directory().join("slots");
@@ -160,6 +177,12 @@ mod soak {
     #[test]
     fn broken_release_stops_at_the_first_voter() {
         broken_release_is_halted_and_rolled_back(Backend::Gossip);
+    }
+
+    /// The new member can run the carts' shards, which far outnumber the workers that it rejects.
+    #[test]
+    fn broken_release_stops_on_postgres() {
+        broken_release_is_halted_and_rolled_back(Backend::Postgres);
     }
 
     /// With a quorum of 2, no worker could start among five voters.

@@ -65,7 +65,12 @@ impl Service {
 
     /// Returns the body of a successful response, or else the whole response.
     pub(super) fn get(&self, at: usize, path: &str) -> Result<String, String> {
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {ADDRESS}\r\n\r\n");
+        self.send(at, "GET", path)
+    }
+
+    /// Like [`Self::get`], with any method.
+    pub(super) fn send(&self, at: usize, method: &str, path: &str) -> Result<String, String> {
+        let request = format!("{method} {path} HTTP/1.0\r\nHost: {ADDRESS}\r\n\r\n");
         let response = self.cluster.lan.machine(at).inside(move || {
             let mut stream = TcpStream::connect(ADDRESS)?;
             stream.set_read_timeout(Some(WITHIN))?;
