@@ -94,7 +94,7 @@ impl std::fmt::Debug for Settings {
 }
 
 /// An error from starting the HTTP server. Nothing was started.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ServeError {
     /// The address is not loopback and no token is configured.
@@ -120,6 +120,13 @@ pub enum ServeError {
     /// The operating system refused a signal handler.
     #[error("cannot install the handlers for SIGTERM and Ctrl-C: {0}")]
     Signal(#[source] io::Error),
+}
+
+/// Shows the message, because this format is printed if `main` returns the error.
+impl std::fmt::Debug for ServeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 /// Serves a member's HTTP API and dashboard at `address`, such as `127.0.0.1:7900`.

@@ -1,6 +1,6 @@
 //! Runs the schema's migration from Rust.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use pogo_core::{
     backend::BackendError, id::ClusterName, membership::MembershipError,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The reason why [`migrate`] has failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum MigrateError {
     /// The URL is invalid. Nothing was changed.
@@ -26,6 +26,13 @@ pub enum MigrateError {
     /// The database is unreachable, or has refused the migration. The migration is idempotent, so a retry is safe.
     #[error("cannot migrate Pogo's schema: {0}")]
     Database(#[from] MembershipError),
+}
+
+/// Shows the message, because this format is printed if `main` returns the error.
+impl fmt::Debug for MigrateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 /// Creates or upgrades Pogo's schema in the database of a [backend URL](crate::PostgresOnly).

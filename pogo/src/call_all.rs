@@ -27,6 +27,8 @@ pub trait SupervisorExt {
     /// | Hangs, or never reads its mailbox | [`CallError::Timeout`] |
     /// | Is deleted meanwhile | [`CallError::NotFound`] |
     ///
+    /// The workers must be registered as the type `C`, for example with [`declare_from`](crate::Builder::declare_from).
+    ///
     /// The calls are not atomic, and Pogo does not store the request. A child that starts later does not receive it, so let
     /// a worker also load its settings when it starts.
     ///

@@ -100,6 +100,17 @@ async fn next_count(events: &mut Lines<BufReader<TcpStream>>) -> usize {
     }
 }
 
+#[tokio::test]
+async fn api_requires_the_token_from_the_environment() {
+    let service = Service::start("memory://chat?", "a").await;
+    let mut stream = TcpStream::connect(&service.address).await.unwrap();
+    stream.write_all(b"GET /pogo/v1/members HTTP/1.0\r\nHost: localhost\r\n\r\n").await.unwrap();
+
+    let mut response = String::new();
+    timeout(WITHIN, stream.read_to_string(&mut response)).await.unwrap().unwrap();
+    assert!(response.starts_with("HTTP/1.0 401"), "{response}");
+}
+
 async fn survives_a_rolling_restart(first_url: &str, second_url: &str) {
     let a = Service::start(first_url, "a").await;
     a.post_to_all(1).await;

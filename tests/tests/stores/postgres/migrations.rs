@@ -133,7 +133,9 @@ async fn migration_from_rust_needs_the_owner_only_for_an_upgrade() {
     let server = start_with_first_version().await;
     let url = |user| format!("postgres://{user}@{}/shop", server.endpoint());
 
-    let error = migrate(&url("shop")).await.unwrap_err().to_string();
+    // This format is printed if `main` returns the error.
+    let error = format!("{:?}", migrate(&url("shop")).await.unwrap_err());
+    assert!(error.starts_with("cannot migrate"), "{error}");
     assert!(error.contains("may not create or upgrade") && error.contains("owner"), "{error}");
 
     migrate(&url("postgres")).await.unwrap();
