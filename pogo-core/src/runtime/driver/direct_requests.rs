@@ -53,6 +53,7 @@ impl DirectRequests {
         } else {
             Vec::new()
         };
+
         self.open.insert(id, (puts, reply));
         id
     }
@@ -61,10 +62,9 @@ impl DirectRequests {
     /// its caller. The node then receives the stored records, which a feed need not echo.
     pub(super) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
         if let Some((lane, host)) = self.of_host.remove(&id) {
+            let response = HostInput::Response(lane, answer.into_rows());
             // Sending fails only while the driver is being dropped.
-            drop(
-                host.send(HostNotice::Input(HostInput::Response(lane, answer.into_rows())).into()),
-            );
+            drop(host.send(HostNotice::Input(response).into()));
             return Input::Membership(Event::Shared(Vec::new()));
         }
 
@@ -77,6 +77,7 @@ impl DirectRequests {
             PutOutcome::Ambiguous => None,
         });
         let stored = stored.collect();
+
         // The caller may have stopped waiting.
         drop(reply.send(answer));
         Input::Membership(Event::Shared(stored))

@@ -120,7 +120,8 @@ impl Dispatcher {
             Command::Read(look) => look(inspect),
             // Send errors below are ignored: the caller is no longer waiting.
             Command::Connect(name, reply) => {
-                match inspect.members().into_iter().find(|it| !it.is_me && it.id.name == name) {
+                let mut members = inspect.members().into_iter();
+                match members.find(|member| !member.is_me && member.id.name == name) {
                     Some(peer) => return Some(Action::Connect(peer.id, reply)),
                     None => drop(reply.send(None)),
                 }
@@ -165,6 +166,7 @@ impl Dispatcher {
         if matches!(event, Event::Member(_) | Event::MemberGone { .. }) {
             self.facts.refresh(node);
         }
+
         if let Event::Child(child) = &event
             && shard::entity_kind(&child.kind).is_some()
             && let Some(spec) = node.spec(&child.id)
@@ -173,6 +175,7 @@ impl Dispatcher {
         } else if let Event::ChildGone { id } = &event {
             self.router.local_runs.homes.forget(id);
         }
+
         self.router.observe(&event);
         self.collector.note(now, &event, node);
         self.observers.publish(event, node);

@@ -174,19 +174,24 @@ impl Driver {
         for notice in self.dropped_runs.take_due(now) {
             stopped |= self.runs.notice(now, notice).is_some_and(|input| self.handle(input));
         }
+
         for input in self.runs.fire_timers(now) {
             stopped |= self.handle(input);
         }
+
         if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
             stopped |= self.handle(input);
         }
+
         let obstacle = || self.sessions.presence()?.holds()?.status()?.obstacle;
         for input in self.slow_failover.check(now, &self.me.name, obstacle) {
             stopped |= self.handle(input);
         }
+
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
             stopped |= self.handle(Input::Timeout);
         }
+
         stopped
     }
 
@@ -322,6 +327,7 @@ impl Driver {
                 metrics.storage = self.sessions.presence().and_then(|presence| presence.storage());
                 let hold = self.sessions.presence().and_then(|presence| presence.holds()?.status());
                 metrics.hold_ages = hold.map(|status| status.ages);
+
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
@@ -348,7 +354,8 @@ impl Driver {
         let fence = match self.capabilities.lease_ttl {
             Some(ttl) if start.token.is_some() => {
                 let presence = self.sessions.presence();
-                let hold = presence.as_deref().and_then(|it| Hold::of(it, &self.capabilities));
+                let hold =
+                    presence.as_deref().and_then(|presence| Hold::of(presence, &self.capabilities));
                 Some(Fence::new(presence, hold, Arc::clone(&self.clock), ttl))
             }
             _ => self.quorums.fence(&start.spec),

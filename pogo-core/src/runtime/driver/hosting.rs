@@ -76,7 +76,7 @@ impl Hosting {
         | Output::BusyGranted { child, .. }
         | Output::AwaitRequests { child, .. } = &output
             && let Some(kind) = shard::served_by(child)
-            && self.supervisor.inner.kinds.sharded().any(|(it, _)| it.as_str() == kind)
+            && self.supervisor.inner.kinds.sharded().any(|(sharded, _)| sharded.as_str() == kind)
         {
             self.send(HostNotice::Input(HostInput::Shard(output)));
             return None;
@@ -198,7 +198,7 @@ const fn membership_change(output: &Output) -> Option<HostInput> {
 }
 
 fn evict(id: ChildId, run: RunId, awaits_request: bool, runs: &RunTable) -> HostInput {
-    if runs.run(run).is_some_and(|it| it.close_for_eviction(awaits_request)) {
+    if runs.run(run).is_some_and(|running| running.close_for_eviction(awaits_request)) {
         HostInput::Run(Input::ChildSuspends { child: id, run })
     } else {
         HostInput::InUse(id)

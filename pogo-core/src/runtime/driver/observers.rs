@@ -35,6 +35,7 @@ impl Observers {
         } else if let Event::ChildGone { id } = &event {
             self.set(id, None);
         }
+
         if self.events.push(event) {
             self.flush(node);
         }
@@ -50,15 +51,19 @@ impl Observers {
         filter: Option<SharedFilter>,
         node: Inspect<'_>,
     ) -> Subscription {
+        // The snapshot already reflects the buffered events, so the new reader must begin after them.
         self.flush(node);
+
         let snapshot = Snapshot {
             members: node.members(),
             children: node.children(Listing::Global),
             health: node.health().clone(),
         };
+
         if let Some(filter) = &filter {
             lock(filter).begin(&snapshot);
         }
+
         Subscription { snapshot, events: self.events.reader(filter) }
     }
 
@@ -67,10 +72,12 @@ impl Observers {
         id: ChildId,
         node: Inspect<'_>,
     ) -> fifo_watch::Receiver<Option<ChildInfo>> {
+        // The threshold grows with the remaining watches, so that a call takes amortized constant time.
         if self.watches.len() >= self.sweep_at {
             self.watches.retain(|_, values| !values.is_closed());
             self.sweep_at = 64 + 2 * self.watches.len();
         }
+
         let current = node.child(&id);
         self.watches.entry(id).or_insert_with(|| fifo_watch::Sender::new(current)).subscribe()
     }

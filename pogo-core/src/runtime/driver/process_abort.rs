@@ -28,6 +28,7 @@ pub(super) fn enforce(run: &Run) -> Option<Timestamp> {
         );
         std::process::abort();
     }
+
     Some(fence.deadline())
 }
 
@@ -48,8 +49,10 @@ pub(super) fn outlive_driver(runs: Vec<Arc<Run>>) {
 
 fn watch_until_over(mut runs: Vec<Arc<Run>>) {
     let least_left = |runs: &[Arc<Run>]| {
-        runs.iter().filter_map(|it| it.fence.as_ref()).map(Fence::valid_for).min()
+        let fences = runs.iter().filter_map(|run| run.fence.as_ref());
+        fences.map(Fence::valid_for).min()
     };
+
     let mut left = least_left(&runs).map(|left| left.max(KILL));
     while let Some(wait) = left {
         thread::park_timeout(wait);

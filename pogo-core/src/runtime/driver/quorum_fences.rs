@@ -57,6 +57,7 @@ impl QuorumFences {
         else {
             return None;
         };
+
         let quorum = Arc::clone(self.quorums.get(&size)?);
         let grace = grace(spec.shutdown).min(self.grace_limit);
         Some(Fence::of_quorum(quorum, Arc::clone(&self.clock), grace))

@@ -453,6 +453,7 @@ impl RunTable {
         let code = self.kinds.code(&spec.kind);
         let notices = self.notices.clone();
         let member = self.supervisor.clone().filter(|_| self.hosting.is_some());
+
         self.runtime.spawn(async move {
             let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
             let mut result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))

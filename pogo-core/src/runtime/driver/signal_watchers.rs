@@ -24,10 +24,13 @@ impl SignalWatchers {
 
     pub(super) fn subscribe(&mut self, node: Inspect<'_>) -> watch::Receiver<Vec<Signal>> {
         self.refresh(node);
+
+        // Closed channels are removed only when the vector is full, so that a call takes amortized constant time.
         if self.senders.len() == self.senders.capacity() {
-            self.senders.retain(|it| !it.is_closed());
+            self.senders.retain(|sender| !sender.is_closed());
             self.senders.reserve(self.senders.len());
         }
+
         let (sender, receiver) = watch::channel(node.signals());
         self.senders.push(sender);
         receiver

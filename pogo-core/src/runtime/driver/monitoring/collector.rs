@@ -28,6 +28,7 @@ pub(in crate::runtime) struct MetricsCollector {
 impl MetricsCollector {
     pub(in crate::runtime) fn note(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         self.note_times(now, event, node);
+
         let counted = &mut self.counted;
         if let Event::RunStarted { attempt, .. } = event {
             counted.runs_started += 1;
@@ -84,6 +85,7 @@ impl MetricsCollector {
         for member in &seen {
             *members.entry(of_member(member.status)).or_default() += 1;
         }
+
         // Report every status, even if its count is zero.
         let mut children: BTreeMap<_, _> = Status::ALL_NAMES.map(|status| (status, 0)).into();
         let mut local_children = 0;
@@ -95,13 +97,15 @@ impl MetricsCollector {
                 *children.entry(status).or_default() += count;
             }
         }
+
         let missing_names: Vec<_> =
             self.missing.names(now).filter(|name| !node.is_forgotten(name)).cloned().collect();
+
         Metrics {
             members_missing: missing_names.len() as u64,
             missing_names,
             quorum: node.quorum_health().cloned(),
-            blocked_names: watchdog::blocked(seen.iter().map(|it| &it.id.name), node),
+            blocked_names: watchdog::blocked(seen.iter().map(|member| &member.id.name), node),
             members,
             children,
             children_unhealthy,

@@ -54,6 +54,7 @@ impl ProblemLog {
         node: Inspect<'_>,
     ) {
         self.note_idle_state(me, node);
+
         let (topic, child, reason) = if let Event::HandoverLost { id, reason } = event {
             (Topic::StateLost, id, Some(reason.clone()))
         } else if let Event::StopUndone { id, reason } = event {
@@ -84,6 +85,7 @@ impl ProblemLog {
         } else {
             return self.track(now, event, node);
         };
+
         if let Some(reason) = reason {
             let child = child.clone();
             let member = me.clone();
@@ -140,6 +142,7 @@ impl ProblemLog {
             self.quarantined.remove(&child.id);
             return None;
         }
+
         let Status::Quarantined { last } = &child.status else { return None };
         let is_new = self.quarantined.insert(child.id.clone(), now).is_none();
         is_new.then(|| explain_failure(&child.kind, last))
@@ -148,12 +151,15 @@ impl ProblemLog {
     /// Counts a problem, and logs it or adds it to the next summary.
     pub(in crate::runtime) fn record(&mut self, now: Timestamp, mut problem: Problem) {
         self.flush(now);
+
         let limiter = self.limiters.entry(problem.topic).or_default();
         limiter.total += problem.count;
+
         if limiter.window_ends <= now {
             limiter.window_ends = now + WINDOW;
             limiter.logged = 0;
         }
+
         if limiter.logged < BURST {
             limiter.logged += 1;
             problem.log();
@@ -170,13 +176,14 @@ impl ProblemLog {
 
     /// Returns when the next summary is due.
     pub(in crate::runtime) fn next_flush(&self) -> Option<Timestamp> {
-        self.limiters.values().filter(|it| it.suppressed.is_some()).map(|it| it.window_ends).min()
+        let suppressing = self.limiters.values().filter(|limiter| limiter.suppressed.is_some());
+        suppressing.map(|limiter| limiter.window_ends).min()
     }
 
     /// Logs the summaries that are due.
     pub(in crate::runtime) fn flush(&mut self, now: Timestamp) {
-        let ended = self.limiters.values_mut().filter(|it| it.window_ends <= now);
-        for problem in ended.filter_map(|it| it.suppressed.take()) {
+        let ended = self.limiters.values_mut().filter(|limiter| limiter.window_ends <= now);
+        for problem in ended.filter_map(|limiter| limiter.suppressed.take()) {
             problem.log_as_summary();
         }
     }

@@ -62,6 +62,7 @@ impl SlowFailover {
         if let (None, Some(reason)) = (former, reason) {
             tracing::info!(target: LOG, member = %me, reason, "a failover of this member would wait for its lease");
         }
+
         let input = |(reason, is_raised): (Option<&str>, bool)| {
             let child = ChildId::new(format!("{PREFIX}{}", reason?)).ok()?;
             Some(Input::Signal { signal: Signal { child, number: number(me) }, is_raised })

@@ -73,6 +73,7 @@ impl WaitLog {
         } else {
             return;
         };
+
         self.waits.remove(id);
     }
 
@@ -104,6 +105,7 @@ impl WaitLog {
     ) -> Vec<Warning> {
         self.next_sample = None;
         self.recent.retain(|_, at| now.since(*at) < WARNING_INTERVAL);
+
         let mut ids = mem::take(&mut self.noted);
         ids.extend(pending);
 

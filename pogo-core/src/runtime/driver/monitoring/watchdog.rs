@@ -50,15 +50,18 @@ impl Watchdog {
     ) -> Option<Input> {
         self.next_check(runs).filter(|due| *due <= now)?;
         self.next_check = now + CHECK_INTERVAL;
+
         let was_blocked = self.is_blocked();
         if self.probe.as_ref().is_none_or(JoinHandle::is_finished) {
             self.begin_probe(runs);
         } else {
             self.on_missed(runs);
         }
+
         if self.is_blocked() == was_blocked {
             return None;
         }
+
         self.log_change(me);
         Some(Input::Signal { signal: signal(me)?, is_raised: self.is_blocked() })
     }
@@ -71,6 +74,7 @@ impl Watchdog {
         self.probe = (!runs.is_empty()).then(|| runs.runtime().spawn(async {}));
         self.missed = 0;
         self.suspects.clear();
+
         for run in self.culprits.drain(..) {
             run.report_blocking(false);
         }
@@ -79,29 +83,33 @@ impl Watchdog {
     fn on_missed(&mut self, runs: &RunTable) {
         self.missed = self.missed.saturating_add(1);
         let polled: Vec<_> = runs.being_polled().collect();
+
         if self.is_blocked() {
             // A runtime that is only far behind polls other children at each check.
-            for run in polled.iter().filter(|it| self.suspects.contains(&it.start.run)) {
+            for run in polled.iter().filter(|run| self.suspects.contains(&run.start.run)) {
                 if !self.culprits.iter().any(|known| Arc::ptr_eq(known, run)) {
                     run.report_blocking(true);
                     self.culprits.push(Arc::clone(run));
                 }
             }
         }
-        self.suspects = polled.iter().map(|it| it.start.run).collect();
+
+        self.suspects = polled.iter().map(|run| run.start.run).collect();
     }
 
     fn log_change(&self, me: &MemberName) {
         if !self.is_blocked() {
             return tracing::info!(target: LOG, member = %me, "the children's runtime is no longer blocked");
         }
-        let children: Vec<_> = self.culprits.iter().map(|it| it.start.child.as_str()).collect();
+
+        let children: Vec<_> = self.culprits.iter().map(|run| run.start.child.as_str()).collect();
         let cause = if children.is_empty() {
             "no child is executing, so look for blocking code in the rest of the application"
                 .to_owned()
         } else {
             format!("these children do not yield: {}", children.join(", "))
         };
+
         tracing::warn!(
             target: LOG,
             member = %me,
@@ -125,5 +133,6 @@ pub(super) fn blocked<'a>(
     node: Inspect<'_>,
 ) -> Vec<MemberName> {
     let signals = node.signals();
-    members.filter(|name| signal(name).is_some_and(|it| signals.contains(&it))).cloned().collect()
+    let is_blocked = |name: &&MemberName| signal(name).is_some_and(|own| signals.contains(&own));
+    members.filter(is_blocked).cloned().collect()
 }
