@@ -71,7 +71,9 @@ impl Run {
         alarm.due = None;
         alarm.received = None;
         self.mailbox.on_alarm_changed();
-        while let Some(change) = alarm.changes.first_entry().filter(|it| *it.key() <= number) {
+
+        while let Some(change) = alarm.changes.first_entry().filter(|entry| *entry.key() <= number)
+        {
             // The child may have stopped waiting.
             drop(change.remove().send(refusal.map(str::to_owned)));
         }
@@ -100,6 +102,7 @@ impl Run {
             self.notify(Notice::AlarmChange(self.start.run, alarm.last, change));
             drop(control);
         }
+
         let ended = async {
             self.until(|control| control.has_ended().then_some(())).await;
         };
@@ -108,6 +111,7 @@ impl Run {
             Ok(refusal) = result => refusal,
             () = ended => Some("the run has ended".to_owned()),
         };
+
         refusal.map_or(Ok(()), |reason| Err(AlarmError { reason }))
     }
 }
@@ -117,8 +121,9 @@ impl<S> ChildContext<S> {
     /// Returns the time on the wall clock that alarms use. In a simulated cluster, that is the virtual time.
     #[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
     pub fn now(&self) -> SystemTime {
-        let clock = self.run.supervisor.as_ref().and_then(|it| it.inner.clock.as_ref());
-        clock.map_or_else(SystemTime::now, |it| system_time(it.0.now().wall))
+        let clock =
+            self.run.supervisor.as_ref().and_then(|supervisor| supervisor.inner.clock.as_ref());
+        clock.map_or_else(SystemTime::now, |clock| system_time(clock.0.now().wall))
     }
 
     /// Sets the child's alarm to `delay` from now, and replaces any earlier alarm. Resolves once the alarm is as
@@ -185,6 +190,7 @@ impl<S> ChildContext<S> {
         let received = || self.run.control().used_alarm()?.received;
         let before = received();
         let alarm = self.supervisor()?.read(move |node| node.numbered_alarm(&id)).await?;
+
         let unreceived = alarm.filter(|(number, _)| ![before, received()].contains(&Some(*number)));
         Ok(unreceived.map(|(_, at)| system_time(at)))
     }
@@ -244,6 +250,7 @@ impl<S> ChildContext<S> {
     /// ```
     pub async fn alarm(&self) -> SystemTime {
         self.run.end_alarm_handler();
+
         let due = self.run.until(|control| {
             let alarm = control.used_alarm()?;
             let (number, at) = alarm.due.take_if(|_| self.run.mailbox.begin_alarm())?;
@@ -251,6 +258,7 @@ impl<S> ChildContext<S> {
             alarm.is_in_handler = true;
             Some(at)
         });
+
         system_time(due.await)
     }
 }
@@ -275,6 +283,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
             let result = self.run.change_alarm(change).await;
             return result.map_err(|AlarmError { reason }| CheckpointError::Unknown { reason });
         };
+
         self.run.checkpoint(state, Some(change)).result().await
     }
 }

@@ -54,11 +54,8 @@ impl BusyGuard {
         // Create the guard first, so that dropping this future withdraws the request.
         let guard = Self::request(run);
         run.until(|control| {
-            control
-                .stop
-                .clone()
-                .map(Err)
-                .or_else(|| guard.guards.lock().is_granted.then_some(Ok(())))
+            let refusal = control.stop.clone().map(Err);
+            refusal.or_else(|| guard.guards.lock().is_granted.then_some(Ok(())))
         })
         .await?;
         Ok(guard)
@@ -66,6 +63,7 @@ impl BusyGuard {
 
     fn request(run: &Arc<Run>) -> Self {
         let guards = Arc::clone(run.control().guards.get_or_insert_default());
+
         let mut counters = guards.lock();
         counters.guards += 1;
         if counters.guards == 1 {
@@ -75,6 +73,7 @@ impl BusyGuard {
             run.notify(Notice::Busy(run.start.run, counters.request));
         }
         drop(counters);
+
         Self { run: Arc::clone(run), guards }
     }
 }

@@ -53,13 +53,17 @@ impl Checkpoints {
 
     pub(in crate::runtime) fn finish(&mut self, number: u64, result: Result<(), CheckpointError>) {
         self.is_confirmed = result.is_ok();
-        if let Some(index) = self.confirmations.iter().position(|it| *it == number) {
+
+        let confirmation = self.confirmations.iter().position(|pending| *pending == number);
+        if let Some(index) = confirmation {
             self.confirmations.swap_remove(index);
-        } else if let Some(handover) = self.handover.as_mut().filter(|it| it.after < number)
+        } else if let Some(handover) = &mut self.handover
+            && handover.after < number
             && matches!(result, Err(CheckpointError::Refused { .. }))
         {
             handover.later = handover.later.saturating_sub(1);
         }
+
         if let Some(open) = self.result_of(number) {
             *open = Some(result);
         }
@@ -92,7 +96,9 @@ impl Checkpoints {
 
     /// Sets a state that cannot be stored, unless the run has handed over one that can.
     pub(super) fn hand_over_oversized(&mut self, state: Bytes) {
-        let is_usable = |it: &Handover| it.later == 0 && it.state.len() <= limits::STATE_BYTES;
+        let is_usable = |handover: &Handover| {
+            handover.later == 0 && handover.state.len() <= limits::STATE_BYTES
+        };
         if !self.handover.as_ref().is_some_and(is_usable) {
             self.hand_over(state);
         }
@@ -100,7 +106,7 @@ impl Checkpoints {
 
     /// Returns the state to hand over, unless a later checkpoint has replaced it.
     pub(super) fn take_handover(&mut self) -> Option<Bytes> {
-        self.handover.take().filter(|it| it.later == 0).map(|it| it.state)
+        self.handover.take().filter(|handover| handover.later == 0).map(|handover| handover.state)
     }
 }
 

@@ -346,7 +346,8 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         let Some(state) = encode(state).transpose() else { return Ok(()) };
-        let fits = state.as_ref().map_or(Ok(()), |it| self.check_size(it));
+        let fits = state.as_ref().map_or(Ok(()), |json| self.check_size(json));
+
         let mut control = self.run.control();
         let states = control.states();
         states.handover_failed = state.is_err() || fits.is_err();
@@ -387,7 +388,9 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     }
 
     pub(super) fn encode_checkpoint(&self, state: &S) -> Result<Option<Bytes>, HandOverError> {
-        encode(state)?.map(|it| self.check_size(&it).map(|()| it)).transpose()
+        let Some(json) = encode(state)? else { return Ok(None) };
+        self.check_size(&json)?;
+        Ok(Some(json))
     }
 }
 
@@ -498,6 +501,7 @@ impl<S> ChildContext<S> {
         let spec = Arc::clone(&self.run.start.spec);
         let response = supervisor.inner.ask(|reply| Command::StopDeadline(spec, reply));
         let Some(StopDeadline { stop_in, kill_in }) = response.await? else { return Ok(None) };
+
         // The driver may have rejoined. A strict run is bound to the lease of the session that it started in.
         let limit = self.valid_for().map_or(Duration::MAX, |left| left.saturating_sub(KILL));
         Ok(Some(StopDeadline { stop_in: stop_in.min(limit), kill_in: kill_in.min(limit) }))
@@ -575,6 +579,7 @@ fn encode<S: Serialize + DeserializeOwned + 'static>(
     if TypeId::of::<S>() == TypeId::of::<()>() {
         return Ok(None);
     }
+
     let state = serde_json::to_vec(state)?;
     crate::json::decode::<S>(&state).map_err(HandOverError::Unreadable)?;
     Ok(Some(state.into()))

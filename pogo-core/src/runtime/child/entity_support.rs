@@ -79,7 +79,7 @@ impl EntitySettings {
     pub(in crate::runtime) fn mode(self, kind: &Kind) -> EntityMode {
         EntityMode {
             consistency: self.consistency,
-            exclusivity: self.sample(kind).and_then(|it| it.exclusivity),
+            exclusivity: self.sample(kind).and_then(|sample| sample.exclusivity),
         }
     }
 }
@@ -109,6 +109,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn commit(&self, state: &S, kind: CommitKind) -> Result<(), CheckpointError> {
         let state = Bytes::from(serde_json::to_vec(state).map_err(HandOverError::from)?);
         self.check_size(&state)?;
+
         let request = match kind {
             CommitKind::State => self.run.checkpoint(state, None),
             CommitKind::WithAlarm(alarm) => self.run.checkpoint(state, Some(change_to(alarm))),
@@ -131,9 +132,11 @@ impl<S> ChildContext<S> {
     pub fn is_confirmed(&self) -> bool {
         let Some(fence) = &self.run.fence else {
             // An available child on gossip has nothing to ask.
-            let backend = self.run.supervisor.as_ref().and_then(|it| it.inner.facts.backend());
-            return backend.is_some_and(|it| it.compare_and_set == Guarantee::None);
+            let supervisor = self.run.supervisor.as_ref();
+            let backend = supervisor.and_then(|supervisor| supervisor.inner.facts.backend());
+            return backend.is_some_and(|backend| backend.compare_and_set == Guarantee::None);
         };
+
         let mut control = self.run.control();
         !is_replaced(control.stop.as_ref())
             && control.states().checkpoints.is_confirmed
@@ -154,12 +157,14 @@ impl<S> ChildContext<S> {
         if self.is_confirmed() {
             return Ok(());
         }
+
         let number = self.run.control().states().checkpoints.begin_confirmation();
         let request = checkpoints::Request { run: &self.run, number };
         self.run.notify(Notice::Confirm(self.run(), number));
+
         tokio::select! {
             biased;
-            () = self.run.until(|it| is_replaced(it.stop.as_ref()).then_some(())) => {
+            () = self.run.until(|control| is_replaced(control.stop.as_ref()).then_some(())) => {
                 Err(CheckpointError::Refused { reason: "this instance has been replaced".to_owned() })
             }
             result = request.result() => result,

@@ -151,6 +151,7 @@ impl Fence {
         let lease = lease.filter(|_| !self.0.is_closed.load(Ordering::Acquire));
         let reported = lease.map_or(0, Timestamp::as_nanos);
         let known = self.0.last.fetch_max(reported, Ordering::AcqRel).max(reported);
+
         match self.0.offset {
             Offset::Margin(margin) => Timestamp::from_nanos(known).earlier_by(margin),
             Offset::Grace(grace) => Timestamp::from_nanos(known) + grace,

@@ -64,7 +64,10 @@ pub(in crate::runtime) async fn cancel_at_stop<S: 'static>(
     let unnoticed_stop = async {
         let observes_stop = cx
             .run
-            .until(|it| it.stop.is_some().then_some(it.has_awaited_stop || it.guards.is_some()))
+            .until(|control| {
+                let is_observed = control.has_awaited_stop || control.guards.is_some();
+                control.stop.is_some().then_some(is_observed)
+            })
             .await;
         !observes_stop && !cx.run.mailbox.has_reader()
     };

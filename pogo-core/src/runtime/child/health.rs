@@ -44,6 +44,7 @@ impl Explanations {
         if panic.is_none() && !control.has_rare() {
             return Self::default();
         }
+
         let condition = &mut control.rare().condition;
         condition.panic.clone_from(&panic);
         Self(std::mem::take(&mut condition.callbacks), panic)
@@ -73,6 +74,7 @@ impl Run {
                 condition.callbacks.push(Box::new(callback));
             }
         });
+
         known.deliver();
     }
 
@@ -107,6 +109,7 @@ impl Run {
         let own = condition.unhealthy.clone();
         let losses = || self.mailbox.has_sustained_losses().then(|| LOSSES_REASON.to_owned());
         let unhealthy = blocking.or(hang).or(own).or_else(losses);
+
         // Send while holding the lock, so that the latest state arrives last.
         self.notify(Notice::Health(self.start.run, unhealthy));
         drop(control);

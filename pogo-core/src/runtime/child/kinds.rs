@@ -77,7 +77,7 @@ pub(in crate::runtime) struct Kinds {
 impl Kinds {
     /// Registers a kind. Returns `false` if it replaced one with the same name.
     pub(in crate::runtime) fn add(&mut self, kind: Kind, code: Arc<dyn Runnable>) -> bool {
-        if code.entity_settings().is_some_and(|it| it.is_sharded) {
+        if code.entity_settings().is_some_and(|settings| settings.is_sharded) {
             self.add_shards(&kind);
         }
         self.code.insert(kind, code).is_none()
@@ -98,7 +98,8 @@ impl Kinds {
     }
 
     pub(in crate::runtime) fn is_unsharded_entity(&self, kind: &Kind) -> bool {
-        self.code.get(kind).and_then(|it| it.entity_settings()).is_some_and(|it| !it.is_sharded)
+        let settings = self.code.get(kind).and_then(|code| code.entity_settings());
+        settings.is_some_and(|settings| !settings.is_sharded)
     }
 
     pub(in crate::runtime) fn code(&self, kind: &Kind) -> Option<Arc<dyn Runnable>> {
@@ -249,6 +250,7 @@ where
         Box::pin(async move {
             let args = decode::<A>(&run.start.spec.args)?;
             let mut future = pin!(code(args, ChildContext::new(Arc::clone(&run))));
+
             let end = poll_fn(|task| {
                 let poll = future.as_mut().poll(task);
                 // A closure child is ready after its first poll (R10), unless it already finished.

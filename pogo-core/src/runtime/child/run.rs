@@ -151,12 +151,13 @@ impl Control {
             }
             return Some(StateUsage::Undecodable);
         }
+
         let is_stateful = self.reading != Reading::NotRequested || self.states.is_some();
-        if self.states.as_ref().is_some_and(|it| it.handover_failed)
-            || (is_stateful && *reason == ExitReason::Aborted)
-        {
+        let has_handover_failed = self.states.as_ref().is_some_and(|states| states.handover_failed);
+        if has_handover_failed || (is_stateful && *reason == ExitReason::Aborted) {
             return Some(StateUsage::Unsaved);
         }
+
         (has_failed && !is_stateful).then_some(StateUsage::Stateless)
     }
 
@@ -176,7 +177,7 @@ impl Control {
 
     /// Returns the state of the alarm without allocating it. A run may wait for an alarm that it never sets.
     pub(super) fn used_alarm(&mut self) -> Option<&mut AlarmState> {
-        self.rare.as_mut().map(|it| &mut it.alarm)
+        self.rare.as_mut().map(|rare| &mut rare.alarm)
     }
 
     pub(super) fn rare(&mut self) -> &mut Rare {
@@ -261,7 +262,7 @@ impl Run {
 
     /// Returns the fence of a strict run.
     pub(in crate::runtime) fn lease_fence(&self) -> Option<&Fence> {
-        self.fence.as_ref().filter(|it| it.is_of_lease())
+        self.fence.as_ref().filter(|fence| fence.is_of_lease())
     }
 
     /// Returns whether the run may still reply to calls: it has not exited, and its deadline has not passed.
@@ -323,6 +324,7 @@ impl Run {
             }
             first
         };
+
         if first || endpoint.is_some() {
             self.notify(Notice::Ready(self.start.run, endpoint));
         }
@@ -340,6 +342,7 @@ impl Run {
         if control.reading == Reading::NotRequested {
             self.report_usage(StateUsage::Stateful);
         }
+
         if reading > control.reading {
             control.reading = reading;
             if is_decoded && control.stage == Stage::Ready {
@@ -443,9 +446,10 @@ impl Run {
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut control = self.control();
         control.task.get_or_insert_with(|| task.clone()).clone_from(task);
-        if control.abort || control.tasks.as_ref().is_some_and(|it| it.failure.is_some()) {
+        if control.abort || control.tasks.as_ref().is_some_and(|tasks| tasks.failure.is_some()) {
             return true;
         }
+
         // The run has survived the poll in which it dropped these requests.
         let explanations = Explanations::take(&mut control, None);
         drop(control);
@@ -465,6 +469,7 @@ impl Run {
         if !span.is_disabled() {
             child = Box::pin(child.instrument(span));
         }
+
         let mut child = Some(child);
         poll_fn(move |task| {
             let _polling = self.polls.enter();
@@ -476,6 +481,7 @@ impl Run {
                 }
                 Some(_) | None => None,
             };
+
             let dropped = catch_unwind(AssertUnwindSafe(|| drop(child.take())));
             Poll::Ready(match (ended, dropped) {
                 (Some(Err(panic)), _) | (_, Err(panic)) => {
@@ -493,7 +499,7 @@ impl Run {
     pub(super) fn end(&self) -> Option<JoinSet<()>> {
         let mut control = self.control();
         self.mark_ended(&mut control);
-        control.tasks.as_mut().map(|it| std::mem::take(&mut it.running))
+        control.tasks.as_mut().map(|tasks| std::mem::take(&mut tasks.running))
     }
 
     /// Marks the child's future as ended, and has the driver limit the time for the work that remains.
@@ -541,6 +547,7 @@ impl Prepared {
                     ExitReason::Unstartable(format!("kind {} is unknown", exit.run.start.spec.kind))
                 }
             };
+
             if let Some(tasks) = exit.run.end() {
                 Box::pin(exit.run.stop_tasks(tasks, &mut exit.reason)).await;
             }
@@ -578,6 +585,7 @@ impl Drop for ExitNotice {
         // A request that an error drops stays `Lost`, because released programs rely on that.
         let panic =
             if let ExitReason::Panicked(text) = &self.reason { Some(text.clone()) } else { None };
+
         let (explanations, finished, state) = {
             let mut control = self.run.control();
             if control.has_closures() {
@@ -590,24 +598,29 @@ impl Drop for ExitNotice {
             control.is_over = true;
             // The waker would keep the task allocated for as long as any `ChildContext` exists.
             control.task = None;
+
             if let Some(usage) = control.usage_at_exit(&self.reason) {
                 self.run.report_usage(usage);
             }
-            if has_failed && control.used_alarm().is_some_and(|it| it.is_unhandled()) {
+            if has_failed && control.used_alarm().is_some_and(|alarm| alarm.is_unhandled()) {
                 self.run.notify(Notice::AlarmFailed(self.run.start.run));
             }
+
             (
                 Explanations::take(&mut control, panic),
                 control.finished,
-                control.states.as_mut().and_then(|it| it.checkpoints.take_handover()),
+                control.states.as_mut().and_then(|states| states.checkpoints.take_handover()),
             )
         };
+
         self.run.mailbox.close(&self.run);
         self.run.changed.notify_waiters();
         explanations.deliver();
+
         if has_failed && self.run.mailbox.has_served() {
             self.run.notify(Notice::Served(self.run.start.run));
         }
+
         let reason = self.reason.clone();
         self.run.notify(Notice::Exited(self.run.start.run, RunEnd { reason, finished, state }));
     }

@@ -68,6 +68,7 @@ impl Run {
                 let _polling = run.polls.enter();
                 task.as_mut().poll(context)
             });
+
             let reason = match run.gate.pass(Fenced::new(run.fence.as_ref(), task)).await {
                 None | Some(Ok(Ok(()))) => return,
                 Some(Ok(Err(error))) => ExitReason::Failed(error_text(&*error)),
@@ -76,10 +77,12 @@ impl Run {
             run.on_task_failed(reason.to_string(), on_failure);
         };
         let task = task.instrument(self.span()).map(move |()| drop(deferred_exit));
+
         let mut control = self.control();
         if !control.has_ended() {
             let runtime = self.runtime_for_tasks(&control);
             let running = &mut control.tasks.get_or_insert_default().running;
+            // A `JoinSet` keeps each finished task until it is joined.
             while running.try_join_next().is_some() {}
             running.spawn_on(task, &runtime);
         }
@@ -108,7 +111,7 @@ impl Run {
         self.update(|control| {
             // A stopping child is not interrupted, because it could not hand over its state then.
             if control.stop.is_none()
-                && let Some(tasks) = control.tasks.as_mut().filter(|it| it.failure.is_none())
+                && let Some(tasks) = control.tasks.as_mut().filter(|tasks| tasks.failure.is_none())
             {
                 tasks.failure = unhandled.take();
             }
@@ -128,7 +131,10 @@ impl Run {
                 self.report(Topic::TaskFailed, 1, reason);
             }
         }
-        let Some(failure) = self.control().tasks.take().and_then(|it| it.failure) else { return };
+
+        let Some(failure) = self.control().tasks.take().and_then(|tasks| tasks.failure) else {
+            return;
+        };
         let has_own_failure = !matches!(reason, ExitReason::Normal | ExitReason::Aborted);
         match failure {
             Failure::LinkedTask(text) | Failure::Watchdog(text) if has_own_failure => {

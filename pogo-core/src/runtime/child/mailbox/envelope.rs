@@ -72,6 +72,7 @@ impl Envelope {
     ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
         let deadline = self.deadline;
         let run = &ticket.run;
+
         let (request, responder) = match self.payload {
             Payload::Value(asked) if !asked.is_for(C::protocol()) => {
                 if asked.is_cast() {
@@ -103,6 +104,7 @@ impl Envelope {
                 }
             },
         };
+
         Some((request, ReplyTo::new(responder, ticket, deadline)))
     }
 }

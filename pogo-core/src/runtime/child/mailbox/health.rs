@@ -30,10 +30,12 @@ impl Mailbox {
         if lost == 0 {
             return;
         }
+
         let begins_series = {
             let queue = &mut *self.lock();
             queue.is_serving() && queue.losses.record(lost, queue.last)
         };
+
         if begins_series {
             run.runtime.spawn(watch_losses(Arc::downgrade(run)));
         }
@@ -44,7 +46,8 @@ impl Mailbox {
 async fn watch_losses(run: Weak<Run>) {
     loop {
         sleep(losses::PERIOD).await;
-        let Some(run) = run.upgrade().filter(|it| !it.is_over()) else { return };
+        let Some(run) = run.upgrade().filter(|run| !run.is_over()) else { return };
+
         let mut queue = run.mailbox.lock();
         let were_sustained = queue.losses.are_sustained();
         let received = queue.last;
@@ -52,11 +55,13 @@ async fn watch_losses(run: Weak<Run>) {
         let are_sustained = queue.losses.are_sustained();
         let is_over = !queue.losses.is_in_series();
         drop(queue);
+
         match (were_sustained, are_sustained) {
             (false, true) => run.report_losses(),
             (true, false) => run.publish_health(),
             (false, false) | (true, true) => {}
         }
+
         if is_over {
             return;
         }

@@ -52,8 +52,8 @@ impl<S> ChildContext<S> {
     pub fn stop_when_idle(&self, timeout: Duration) {
         if self.spec().restart != Restart::Temporary && self.supervisor().is_ok() {
             let activity = Activity { timeout, received: 0, since: Instant::now() };
-            self.run.mailbox.idle.get_or_init(|| IdleTimer(Mutex::new(activity))).lock().timeout =
-                timeout;
+            let timer = self.run.mailbox.idle.get_or_init(|| IdleTimer(Mutex::new(activity)));
+            timer.lock().timeout = timeout;
         }
     }
 }
@@ -112,6 +112,7 @@ impl IdleTimer {
             activity.received = received;
             activity.since = now;
         }
+
         let timeout =
             if received == 0 { activity.timeout.max(FIRST_REQUEST) } else { activity.timeout };
         timeout.saturating_sub(now.saturating_duration_since(activity.since))
@@ -134,7 +135,7 @@ impl Run {
 
 fn holds_guard(run: &Run) -> bool {
     let guards = run.control().guards.clone();
-    guards.is_some_and(|it| it.is_held())
+    guards.is_some_and(|guards| guards.is_held())
 }
 
 /// Asks the node whether a voluntary stop may begin (R30).

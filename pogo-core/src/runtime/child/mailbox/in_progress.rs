@@ -92,7 +92,7 @@ impl InProgress {
 
     /// Records that the run looks for a request. Returns whether that ends the handler of an alarm.
     pub(super) fn on_read(&mut self) -> bool {
-        self.alarm.take_if(|it| it.has_changed_alarm).is_some()
+        self.alarm.take_if(|handler| handler.has_changed_alarm).is_some()
     }
 
     fn position(&self, request: u64) -> Option<usize> {
@@ -111,7 +111,7 @@ impl InProgress {
 
     /// Returns whether the run may read another request.
     pub(super) fn allows_read(&self, now: impl FnOnce() -> Instant) -> bool {
-        self.wait.as_ref().is_none_or(|it| self.awaited_until(it.last_read, now()).is_some())
+        self.wait.as_ref().is_none_or(|wait| self.awaited_until(wait.last_read, now()).is_some())
     }
 
     /// Returns the state of the wait `number`, or `None` if it has been ended. `queued` has the deadlines of the unread
@@ -122,23 +122,30 @@ impl InProgress {
         now: Instant,
         queued: impl Iterator<Item = Instant>,
     ) -> Option<Progress> {
-        let last_read = self.wait.as_ref().filter(|it| it.number == number)?.last_read;
+        let last_read = self.wait.as_ref().filter(|wait| wait.number == number)?.last_read;
+
+        // The first part of the wait covers the requests that were read before the wait began.
         if let Some(until) = self.awaited_until(last_read, now) {
             return Some(Progress::Until(until));
         }
+
+        // The second part covers all other requests that the run has read.
         let Some(until) = self.awaited_until(u64::MAX, now) else { return Some(Progress::Over) };
         let limit = &mut self.wait.as_mut()?.limit;
-        let halves = queued.filter(|it| *it > now).map(|it| now + it.duration_since(now) / 2);
-        *limit = halves.chain(*limit).min();
-        let until = limit.map_or(until, |it| it.min(until));
+        let unexpired = queued.filter(|deadline| *deadline > now);
+        let halfway_times = unexpired.map(|deadline| now + deadline.duration_since(now) / 2);
+        *limit = halfway_times.chain(*limit).min();
+
+        let until = limit.map_or(until, |limit| limit.min(until));
         Some(if until <= now { Progress::Over } else { Progress::Until(until) })
     }
 
     /// Returns until when a caller waits for a request up to the sequence number `last`, or a stop for the alarm.
     fn awaited_until(&self, last: u64, now: Instant) -> Option<Instant> {
         let requests = self.read.iter().take_while(|(request, _)| *request <= last);
-        let alarm = self.alarm.as_ref().map(|it| it.until);
-        requests.filter_map(|(_, deadline)| *deadline).chain(alarm).max().filter(|it| *it > now)
+        let alarm = self.alarm.as_ref().map(|handler| handler.until);
+        let deadlines = requests.filter_map(|(_, deadline)| *deadline).chain(alarm);
+        deadlines.max().filter(|latest| *latest > now)
     }
 }
 

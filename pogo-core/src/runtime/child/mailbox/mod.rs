@@ -110,6 +110,7 @@ impl Mailbox {
                 return Ok(number);
             }
         };
+
         envelope.reject(refusal.clone());
         self.count_losses(run, usize::from(refusal == Unread::Busy));
         Err(refusal)
@@ -139,14 +140,18 @@ impl Mailbox {
             queue.bytes -= taken.as_ref().map_or(0, |(_, envelope)| envelope.bytes());
             let unread_until = taken.as_ref().map(|(_, envelope)| envelope.deadline);
             let deadline = queue.in_progress.abandon(number).or(unread_until);
+
             let is_hung = !queue.is_closed && queue.responsiveness.on_withdrawal(now);
             self.unlock(queue);
             (taken, deadline, is_hung)
         };
+
         if is_hung {
             run.report_hang();
         }
-        self.count_losses(run, usize::from(deadline.is_some_and(|it| losses::is_timeout(now, it))));
+        let has_timed_out = deadline.is_some_and(|deadline| losses::is_timeout(now, deadline));
+        self.count_losses(run, usize::from(has_timed_out));
+
         // Dropping a request sends a response, so it must happen outside the lock.
         taken.is_some()
     }

@@ -58,10 +58,12 @@ impl Load {
         let pace = self.pace.estimate()?;
         self.exhausted = self.exhausted.max(exhausted_timeout(now, pace, queue));
         let exhausted = self.exhausted?;
-        if self.last_scan.is_some_and(|it| now - it < SCAN_INTERVAL) {
+
+        if self.last_scan.is_some_and(|last_scan| now - last_scan < SCAN_INTERVAL) {
             return None;
         }
         self.last_scan = Some(now);
+
         // Calls with the same timeout arrive with slightly different parts of it left.
         Some(Admission { pace, longest_timeout: exhausted * 5 / 4, reply_at: now + pace })
     }
@@ -76,7 +78,9 @@ fn exhausted_timeout(
     pace: Duration,
     queue: impl DoubleEndedIterator<Item = Option<Timing>> + ExactSizeIterator + Clone,
 ) -> Option<Duration> {
-    let oldest = queue.clone().next()?.filter(|it| now + pace + it.reserve() > it.deadline)?;
+    let is_about_to_expire = |call: &Timing| now + pace + call.reserve() > call.deadline;
+    let oldest = queue.clone().next()?.filter(is_about_to_expire)?;
+
     let (ahead, newest) = queue.enumerate().rev().find_map(|(at, call)| Some((at, call?)))?;
     let needed = pace * u32::try_from(ahead + 1).ok()?;
     let will_time_out = now + needed > newest.deadline;
@@ -98,8 +102,9 @@ pub(super) struct Admission {
 impl Admission {
     /// Returns whether to retain the next request of the queue. A cast has no caller to refuse, so it is always retained.
     pub(super) fn admits(&mut self, call: Option<Timing>) -> bool {
-        let is_admitted = call
-            .is_none_or(|it| self.reply_at <= it.deadline || it.timeout() > self.longest_timeout);
+        let is_admitted = call.is_none_or(|call| {
+            self.reply_at <= call.deadline || call.timeout() > self.longest_timeout
+        });
         if is_admitted {
             // The surcharge leaves the last call a third of its time, for its commit and for an error in the estimate.
             self.reply_at += self.pace * 3 / 2;
@@ -127,6 +132,7 @@ impl Pace {
             self.sum /= 2;
             self.longest /= 2;
         }
+
         let interval = now - previous;
         self.intervals += 1;
         self.sum += interval.min(self.longest);

@@ -51,12 +51,14 @@ impl Mailbox {
                 }
                 queue.stopping.is_some()
             };
+
             match self.take(run).map(|(ticket, envelope)| envelope.decode::<C>(ticket)) {
                 Some(Some(read)) => return Some(read),
                 Some(None) => continue,
                 None if is_stopping => return None,
                 None => {}
             }
+
             match self.idle.get() {
                 Some(idle) => idle.wait(run, arrived).await,
                 None => arrived.await,
@@ -69,6 +71,7 @@ impl Mailbox {
         if queue.in_progress.on_read() {
             self.progressed.notify_waiters();
         }
+
         let now = Instant::now();
         let refused = if queue.is_serving() { queue.shed(now) } else { Returned::default() };
         let unfinished = queue.in_progress.len();
@@ -80,11 +83,13 @@ impl Mailbox {
             self.arrived.notify_one();
         }
         drop(queue);
+
         self.count_losses(run, refused.0.len());
         refused.reject(&Unread::Busy);
         if has_recovered {
             run.publish_health();
         }
+
         next.map(|(number, envelope)| (Ticket { run: Arc::clone(run), number }, envelope))
     }
 }
@@ -107,11 +112,13 @@ impl Queue {
             self.load = Load::default();
             return None;
         };
-        let deadline = envelope.timing().map(|it| it.deadline);
+
+        let deadline = envelope.timing().map(|timing| timing.deadline);
         // An expired call is skipped, so it says nothing about the run's pace.
-        if deadline.is_none_or(|it| it > now) {
+        if deadline.is_none_or(|deadline| deadline > now) {
             self.load.on_read(now);
         }
+
         self.in_progress.begin(number, deadline);
         self.bytes -= envelope.bytes();
         Some((number, envelope))

@@ -64,6 +64,7 @@ impl<R: Serialize> ReplyTo<R> {
         if !self.ticket.run.may_reply() {
             return;
         }
+
         let token = self.ticket.run.start.token;
         match self.to {
             ReplyChannel::Discard => {}

@@ -20,11 +20,13 @@ impl Mailbox {
         let mut queue = self.lock();
         queue.stopping.get_or_insert_default().limit(Instant::now(), grace);
         queue.is_closed |= *reason == StopReason::Terminated || queue.closes_at_stop;
+
         // The successor has time for a slow call, and the grace period may not.
         let mut calls = Returned::default();
         if queue.in_progress.end_wait() && matches!(reason, StopReason::Moving { .. }) {
             calls = queue.retain(Envelope::is_cast);
         }
+
         drop(queue);
         self.wake_all();
         calls
@@ -38,6 +40,7 @@ impl Mailbox {
         if !are_open {
             return;
         }
+
         let waiting = Arc::clone(run);
         run.runtime.spawn(async move {
             loop {
@@ -77,7 +80,8 @@ impl Mailbox {
 
     fn progress(&self, number: u64) -> Option<Progress> {
         let Queue { waiting, in_progress, .. } = &mut *self.lock();
-        in_progress.poll(number, Instant::now(), waiting.iter().map(|(_, it)| it.deadline))
+        let deadlines = waiting.iter().map(|(_, envelope)| envelope.deadline);
+        in_progress.poll(number, Instant::now(), deadlines)
     }
 
     /// Lets the run read requests again, because it does not stop after all.
@@ -104,6 +108,7 @@ impl Mailbox {
             std::mem::take(&mut queue.waiting)
         };
         self.progressed.notify_waiters();
+
         let casts = unread.iter().filter(|(_, envelope)| envelope.is_cast()).count();
         if casts > 0 {
             let reason = if run.control().stop.is_some() {
@@ -113,6 +118,7 @@ impl Mailbox {
             };
             run.report(Topic::CastsDropped, casts as u64, reason.to_owned());
         }
+
         Returned(unread).send_back();
     }
 }
