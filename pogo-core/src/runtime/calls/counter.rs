@@ -18,6 +18,7 @@ impl CallCounter {
             *metrics.outcomes.entry(error.map_or("ok", outcome)).or_default() += 1;
             metrics.latency.take(latency);
         };
+
         let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match kinds.get_mut(kind) {
             Some(metrics) => add(metrics),

@@ -69,15 +69,18 @@ impl FrameWriter {
         if state.stream.is_none() {
             return Err(WriteError::Closed);
         }
+
         let waiting = state.bytes.len() - state.written;
         if !body.is_empty() && waiting + body.len() > limits::CALL_BYTES_WAITING {
             return Err(WriteError::Full);
         }
+
         state.compact();
         wire::put(head, body, &mut state.bytes).map_err(|_malformed| WriteError::Closed)?;
         if state.is_busy {
             return Ok(());
         }
+
         // No waker is needed: if the write is incomplete, the background task polls the stream
         // again.
         let is_written =
@@ -96,6 +99,7 @@ impl FrameWriter {
             self.wake.notified().await;
             // Let other tasks add their frames to this batch.
             yield_now().await;
+
             let mut is_over = false;
             while !is_over {
                 let before = self.lock().written;
@@ -143,9 +147,11 @@ impl State {
                 Poll::Pending => return Ok(false),
             }
         }
+
         self.bytes.clear();
         self.bytes.shrink_to(COMPACT_THRESHOLD);
         self.written = 0;
+
         match Pin::new(stream).poll_flush(context) {
             Poll::Ready(flushed) => flushed.map(|()| true),
             Poll::Pending => Ok(false),

@@ -42,6 +42,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     };
     let questions = ChildId::new("counter/1").map(|child| header(300, child)).into_iter();
     let questions = questions.chain([RequestHeader::Cancel { number: u64::MAX }]);
+
     let outcomes = [
         Outcome::Replied { token: Some(7) },
         Outcome::Taken,
@@ -50,8 +51,9 @@ pub fn samples() -> Vec<Vec<u8>> {
         Outcome::Unsaid("no JSON".to_owned()),
     ];
     let answers = outcomes.into_iter().map(|outcome| ResponseHeader { number: 300, outcome });
-    let mut samples: Vec<_> = questions.map(|it| sample(&it)).collect();
-    samples.extend(answers.map(|it| sample(&it)));
+
+    let mut samples: Vec<_> = questions.map(|header| sample(&header)).collect();
+    samples.extend(answers.map(|header| sample(&header)));
     samples
 }
 

@@ -90,8 +90,8 @@ impl Homes {
         let mut kinds = kinds.write().unwrap_or_else(PoisonError::into_inner);
 
         if let Some(shards) = kinds.get(kind)
-            && shards.first().is_some_and(|it| it.id == *gone)
-            && !shards.iter().any(|it| it.is_local.load(Ordering::Acquire))
+            && shards.first().is_some_and(|first| first.id == *gone)
+            && !shards.iter().any(|shard| shard.is_local.load(Ordering::Acquire))
         {
             kinds.remove(kind);
         }
@@ -105,12 +105,11 @@ impl Homes {
 
     /// Returns whether this member serves the first shard of `kind`. It does the work that one member must do for the kind.
     pub(in crate::runtime) fn leads(&self, kind: &Kind) -> bool {
-        let kinds = self.kinds.get().map(|it| it.read().unwrap_or_else(PoisonError::into_inner));
-        kinds.is_some_and(|it| {
-            it.get(kind)
-                .and_then(|it| it.first())
-                .is_some_and(|it| it.is_local.load(Ordering::Acquire))
-        })
+        let Some(kinds) = self.kinds.get() else { return false };
+        let kinds = kinds.read().unwrap_or_else(PoisonError::into_inner);
+
+        let first = kinds.get(kind).and_then(|shards| shards.first());
+        first.is_some_and(|shard| shard.is_local.load(Ordering::Acquire))
     }
 
     pub(in crate::runtime) fn set_local(&self, spec: &ChildSpec, is_local: bool) {
@@ -135,8 +134,8 @@ impl Homes {
     }
 
     pub(in crate::runtime) fn sharded_kinds(&self) -> Vec<Kind> {
-        let kinds = self.kinds.get().map(|it| it.read().unwrap_or_else(PoisonError::into_inner));
-        kinds.iter().flat_map(|it| it.keys()).cloned().collect()
+        let Some(kinds) = self.kinds.get() else { return Vec::new() };
+        kinds.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
 
     /// Asks the host to run an entity, for a request that expects this `kind`. Only relays and operators name none.

@@ -89,7 +89,7 @@ struct Call {
 impl Call {
     /// Returns the kind that the child must have, or `None` to accept any kind.
     fn kind(&self) -> Option<&str> {
-        Some(self.kind.as_str()).filter(|it| !it.is_empty())
+        Some(self.kind.as_str()).filter(|kind| !kind.is_empty())
     }
 }
 
@@ -117,20 +117,20 @@ pub(super) async fn serve(
     if first == PREAMBLE {
         return local_runs.raw_streams.deliver(stream);
     }
+
     let (reader, writer) = tokio::io::split(stream);
     let inbound = Arc::new(Inbound { out: FrameWriter::new(writer), open: Mutex::default() });
     let _guard = CloseGuard(Arc::clone(&inbound));
+
     let announce_leave = async {
         if is_leaving.wait_for(|is_leaving| *is_leaving).await.is_ok() {
-            drop(inbound.out.send(
-                &ResponseHeader { number: GO_AWAY, outcome: Outcome::Taken },
-                &[],
-                true,
-            ));
+            let go_away = ResponseHeader { number: GO_AWAY, outcome: Outcome::Taken };
+            drop(inbound.out.send(&go_away, &[], true));
         }
         // Requests may still be in flight, so it is the caller that closes the connection.
         std::future::pending::<()>().await;
     };
+
     // The connection ends as soon as reading or writing ends.
     tokio::select! {
         // Reading comes last, because it can use up the budget of the task.
@@ -159,7 +159,8 @@ impl Inbound {
                     }
                     RequestHeader::Cancel { number: HEARTBEAT } => {
                         let alive = ResponseHeader { number: HEARTBEAT, outcome: Outcome::Taken };
-                        let process = local_runs.process.get().map(|it| it.bits().to_le_bytes());
+                        let process =
+                            local_runs.process.get().map(|boot| boot.bits().to_le_bytes());
                         // If the stream has closed, the caller is no longer waiting.
                         drop(self.out.send(&alive, process.as_slice().as_flattened(), true));
                     }
@@ -207,7 +208,7 @@ impl Inbound {
     }
 
     fn put(self: &Arc<Self>, run: &Arc<Run>, call: Call) {
-        if call.kind().is_some_and(|it| it != run.start.spec.kind.as_str()) {
+        if call.kind().is_some_and(|expected| expected != run.start.spec.kind.as_str()) {
             return self.answer(call.number, Outcome::Unread(Unread::OtherKind), &[]);
         }
 
@@ -217,6 +218,7 @@ impl Inbound {
         } else {
             Responder::discard()
         };
+
         match run.mailbox.put(run, Envelope::new(deadline, Payload::Json(request, responder))) {
             Ok(envelope) if replies => {
                 // The child may have replied already.
@@ -263,22 +265,20 @@ impl RemoteCaller for Inbound {
         if self.close(number).is_none() {
             return;
         }
+
         let many = self.lock().requests.len() >= BATCH_THRESHOLD;
         if let Err(WriteError::Full) =
             self.out.send(&ResponseHeader { number, outcome }, body, !many)
         {
             let why = "the send buffer of the caller's connection is full".to_owned();
+            let failure = ResponseHeader { number, outcome: Outcome::Unsaid(why) };
             // If the stream has closed, the caller is no longer waiting.
-            drop(self.out.send(
-                &ResponseHeader { number, outcome: Outcome::Unsaid(why) },
-                &[],
-                true,
-            ));
+            drop(self.out.send(&failure, &[], true));
         }
     }
 
     fn answer_lost(self: Arc<Self>, number: u64) {
-        let run = self.lock().requests.get(&number).and_then(|it| it.run.clone());
+        let run = self.lock().requests.get(&number).and_then(|pending| pending.run.clone());
         if let Some(run) = run {
             run.explain_loss(move |cause| {
                 self.answer(number, Outcome::Lost, cause.unwrap_or_default().as_bytes());

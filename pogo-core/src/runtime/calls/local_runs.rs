@@ -42,7 +42,7 @@ impl LocalRuns {
     /// Unregisters a run that has exited, unless a newer run has replaced it.
     pub(in crate::runtime) fn end(&self, run: &Run) {
         let mut runs = self.by_child.write().unwrap_or_else(PoisonError::into_inner);
-        if runs.get(&run.start.child).is_some_and(|it| it.start.run == run.start.run) {
+        if runs.get(&run.start.child).is_some_and(|current| current.start.run == run.start.run) {
             runs.remove(&run.start.child);
         }
     }
@@ -65,7 +65,7 @@ impl LocalRuns {
     /// Returns the number of running sharded entities of each kind.
     pub(in crate::runtime) fn count_hosted(&self) -> BTreeMap<Kind, u64> {
         let runs = self.by_child.read().unwrap_or_else(PoisonError::into_inner);
-        let hosted = runs.values().filter(|it| is_hosted(it.start.run));
+        let hosted = runs.values().filter(|run| is_hosted(run.start.run));
 
         hosted.fold(BTreeMap::new(), |mut counts, run| {
             *counts.entry(run.start.spec.kind.clone()).or_default() += 1;

@@ -98,6 +98,7 @@ impl Outbound {
             drained: Notify::new(),
             process: OnceLock::new(),
         });
+
         let task_shared = Arc::clone(&shared);
         let task = runtime.spawn(async move {
             tokio::select! {
@@ -109,6 +110,7 @@ impl Outbound {
             }
             task_shared.close();
         });
+
         Self { shared, task: task.abort_handle() }
     }
 
@@ -150,6 +152,7 @@ impl Outbound {
             waiting.insert(number, sender);
             waiting.len() > BATCH_THRESHOLD
         };
+
         let mut guard = CancelGuard { shared: &self.shared, number, is_answered: false };
         if let Err(unsent) = self.shared.out.send(&header(number), body, !many) {
             guard.is_answered = true;
@@ -159,6 +162,7 @@ impl Outbound {
                 WriteError::Closed => SendError::ClosedBeforeSend,
             });
         }
+
         let answer = answer.await;
         guard.is_answered = true;
         answer.map_err(|_closed| SendError::ClosedAfterSend)
@@ -210,6 +214,7 @@ impl Shared {
                     GO_AWAY => self.advance(Phase::Closing),
                     _ => {}
                 }
+
                 if let Some(caller) = self.remove(number) {
                     // The caller may have stopped waiting.
                     drop(caller.send((outcome, body)));

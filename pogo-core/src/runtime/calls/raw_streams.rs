@@ -21,7 +21,7 @@ impl Acceptors {
     pub(in crate::runtime) fn add(&self) -> mpsc::Receiver<Stream> {
         let (sender, streams) = mpsc::channel(BACKLOG);
         let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        senders.retain(|it| !it.is_closed());
+        senders.retain(|existing| !existing.is_closed());
         senders.push(sender);
         streams
     }
@@ -29,7 +29,7 @@ impl Acceptors {
     /// Passes a stream to the oldest receiver. Closes it if there is none or its backlog is full.
     pub(super) fn deliver(&self, stream: Stream) {
         let senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(sender) = senders.iter().find(|it| !it.is_closed()) {
+        if let Some(sender) = senders.iter().find(|sender| !sender.is_closed()) {
             drop(sender.try_send(stream));
         }
     }

@@ -45,9 +45,11 @@ pub(super) struct Malformed;
 /// Encodes a frame and appends it to `out`.
 pub(super) fn put(head: &impl Serialize, body: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     let start = out.len();
+    // This reserves space for the length, which is known only after the header has been encoded.
     out.extend_from_slice(&[0; LENGTH]);
     let written = postcard::to_io(head, &mut *out).map(drop);
     out.extend_from_slice(body);
+
     let length = u32::try_from(out.len() - start - LENGTH);
     let place = out.get_mut(start..).and_then(|frame| frame.first_chunk_mut::<LENGTH>());
     if let (Ok(()), Ok(length), Some(place)) = (written, length, place) {
@@ -71,6 +73,7 @@ pub(super) fn take<T: DeserializeOwned>(
         buffer.reserve(LENGTH + length - buffer.len());
         return Ok(None);
     }
+
     buffer.advance(LENGTH);
     let frame = buffer.split_to(length).freeze();
     let (head, rest) = postcard::take_from_bytes(&frame).map_err(|_error| Malformed)?;

@@ -62,13 +62,12 @@ pub(super) fn decode_response<E: CallRequest>(
         Outcome::Taken => None,
         Outcome::Unread(why) => return Err(rejection(id, call.kind(), why)),
         Outcome::Lost => {
-            return Err(AttemptError::unanswered(
-                id,
-                shorten(String::from_utf8_lossy(&body).into()),
-            ));
+            let panic = shorten(String::from_utf8_lossy(&body).into());
+            return Err(AttemptError::unanswered(id, panic));
         }
         Outcome::Unsaid(why) => return Err(reply(why)),
     };
+
     let read = E::read(&body).map_err(|error| reply(error.to_string()))?;
     Ok(Replied { reply: read, token })
 }

@@ -63,7 +63,7 @@ impl DialFailures {
     /// Forgets a member that has accepted a connection, or has gone.
     pub(super) fn clear(&self, member: &MemberName) {
         let removed = lock(&self.members).remove(member);
-        if removed.is_some_and(|it| it.failure.is_some()) {
+        if removed.is_some_and(|attempts| attempts.failure.is_some()) {
             self.changed.notify_one();
         }
     }
@@ -71,8 +71,11 @@ impl DialFailures {
     /// Returns the failures of the members that calls have needed recently.
     pub(in crate::runtime) fn current(&self) -> BTreeMap<MemberName, DialFailure> {
         let mut members = lock(&self.members);
-        members.retain(|_, it| it.last_call.elapsed() < FORGET_AFTER);
-        members.iter().filter_map(|(name, it)| Some((name.clone(), it.failure.clone()?))).collect()
+        members.retain(|_, attempts| attempts.last_call.elapsed() < FORGET_AFTER);
+        members
+            .iter()
+            .filter_map(|(name, attempts)| Some((name.clone(), attempts.failure.clone()?)))
+            .collect()
     }
 
     /// Waits until an attempt has failed or a failure has ended, since the previous wait. Only one task may wait.

@@ -28,20 +28,25 @@ impl Router {
         if call.kind().is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
             return Err(rejection(id, call.kind(), Unread::OtherKind));
         }
+
         let queued = call.put(run, deadline).map_err(|why| rejection(id, call.kind(), why))?;
         progress.set_may_be_delivered(true);
         let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
+
         let response = match queued.answer {
             PendingReply::Value(answer) => {
-                answer.await.map(|it| it.map_err(|why| rejection(id, call.kind(), why)))
+                answer.await.map(|result| result.map_err(|why| rejection(id, call.kind(), why)))
             }
-            PendingReply::Json(answer) => answer.await.map(|it| decode_response(id, call, it)),
+            PendingReply::Json(answer) => {
+                answer.await.map(|response| decode_response(id, call, response))
+            }
             PendingReply::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
         };
         open.is_over = true;
+
         let Ok(replied) = response else {
             let (sender, cause) = oneshot::channel();
-            run.explain_loss(move |it| drop(sender.send(it.unwrap_or_default().to_owned())));
+            run.explain_loss(move |panic| drop(sender.send(panic.unwrap_or_default().to_owned())));
             return Err(AttemptError::unanswered(id, cause.await.unwrap_or_default()));
         };
         if matches!(replied, Err(AttemptError::Retry)) {

@@ -140,6 +140,7 @@ impl Router {
     ) -> Result<Replied<E::Reply>, CallError> {
         let began = Instant::now();
         let result = self.send_unmeasured(target, call, began, within).await;
+
         let known = if call.kind().is_none() { self.known_kind(target.id) } else { None };
         let kind = call.kind().or_else(|| known.as_ref().map(Kind::as_str)).unwrap_or_default();
         self.counter.record(kind, result.as_ref().err(), began.elapsed());
@@ -166,6 +167,7 @@ impl Router {
             }
             // Dropping the unfinished attempt here withdraws its request.
         };
+
         ended.unwrap_or_else(|| {
             progress.note_degradation(lock(&self.degradation).as_deref());
             Err(progress.timed_out(target.id, within))
@@ -194,6 +196,7 @@ impl Router {
         let mut pause = MIN_RETRY_DELAY;
         let mut status: Option<ChildStatus> = None;
         let mut absent_since = None;
+
         loop {
             // Mark the status as seen first, so that a change during the attempt triggers an
             // immediate retry.
@@ -201,6 +204,7 @@ impl Router {
                 progress.note_status(status.borrow_and_update().as_ref());
                 progress.set_last_error(None);
             }
+
             let tried = match self.local_runs.run(id) {
                 Some(run) => self.call_local(&run, call, deadline, progress).await,
                 None => self.call_remote(&target, id, call, deadline, progress).await,
@@ -231,6 +235,7 @@ impl Router {
                 }
                 Err(AttemptError::Retry | AttemptError::Idle | AttemptError::Delayed(_)) => {}
             }
+
             match &mut status {
                 None => status = Some(self.status(id).await?),
                 Some(status) => tokio::select! {
@@ -269,8 +274,10 @@ impl Router {
         id: &ChildId,
         status: Option<&ChildStatus>,
     ) -> Result<bool, Stopped> {
-        let is_active = |it: &ChildInfo| matches!(it.status, Status::Starting | Status::Running);
-        let may_be_served = status.is_none_or(|it| it.borrow().as_ref().is_some_and(is_active));
+        let is_active =
+            |child: &ChildInfo| matches!(child.status, Status::Starting | Status::Running);
+        let may_be_served =
+            status.is_none_or(|status| status.borrow().as_ref().is_some_and(is_active));
         Ok(self.is_leaving.load(Ordering::Relaxed)
             && !may_be_served
             && !self.directory.has_owner(id).await?)
@@ -281,6 +288,7 @@ impl Router {
         if let Some(status) = lock(&self.statuses).get(id) {
             return Ok(status.clone());
         }
+
         let status = self.directory.watch(id).await?;
         let mut statuses = lock(&self.statuses);
         if statuses.len() >= MAX_CACHED_ROUTES {

@@ -157,6 +157,7 @@ impl Pool {
         if slot.fate() != Fate::Listed {
             return Ok(Err(ConnectError::UnknownMember));
         }
+
         match &*state {
             State::Open(connection) if !connection.is_over() => {
                 return Ok(Ok(Arc::clone(connection)));
@@ -169,11 +170,13 @@ impl Pool {
             }
             State::Closed | State::Open(_) | State::Failed(..) | State::Opening(_) => {}
         }
+
         let sender = fifo_watch::Sender::new(None);
         let opening = sender.subscribe();
         *state = State::Opening(opening.clone());
         self.failures.begin(member);
         drop(state);
+
         // Remove unused entries.
         lock(&self.connections).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
         let slot = Arc::clone(slot);

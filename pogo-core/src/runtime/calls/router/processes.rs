@@ -31,7 +31,7 @@ impl Processes {
     }
 
     pub(in crate::runtime) fn contains(&self, process: BootId) -> bool {
-        self.live.values().any(|it| *it == process)
+        self.live.values().any(|live| *live == process)
     }
 
     pub(in crate::runtime) const fn last_failure(&self) -> Option<Instant> {

@@ -95,6 +95,7 @@ impl Progress {
         let failure = self.failure.into_inner().unwrap_or_else(PoisonError::into_inner);
         let reason = self.wait_reason.into_inner().unwrap_or_else(PoisonError::into_inner);
         let waiting = reason.map(|reason| CallError::Waiting { id: id.clone(), within, reason });
+
         last_error.or(failure).or(waiting).filter(|_| !may_have_run).unwrap_or_else(timeout)
     }
 }

@@ -46,6 +46,7 @@ impl Router {
         let kind = call.kind().filter(|_| placed == id);
         let is_degraded = self.is_degraded();
         let member = holder(id, kind, status.borrow().as_ref(), is_degraded)?;
+
         let slot = self.pool.slot(&member);
         let connection = tokio::select! {
             biased;
@@ -54,6 +55,7 @@ impl Router {
             () = slot.reaches(Fate::Left) => return Err(AttemptError::Retry),
             () = until(status.clone(), |child| is_elsewhere(child, &member)) => return Err(AttemptError::Retry),
         };
+
         let request = encode(id, call)?;
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let header = |number| RequestHeader::Call {
@@ -63,12 +65,14 @@ impl Router {
             kind: call.kind().unwrap_or_default().to_owned(),
             replies: E::REPLIES,
         };
+
         progress.set_may_be_delivered(true);
         let answer = tokio::select! {
             biased;
             answer = connection.send(header, &request) => answer,
             () = failed_over(&slot, &status, &member) => Err(SendError::ClosedAfterSend),
         };
+
         let answer = match answer {
             Ok(answer) => answer,
             Err(SendError::ClosedAfterSend) => {
@@ -87,6 +91,7 @@ impl Router {
         if matches!(answer.0, Outcome::Unread(_)) {
             progress.set_may_be_delivered(false);
         }
+
         let replied = decode_response(id, call, answer)?;
         // After a failover the successor may lack the state that this reply is based on.
         let is_replaced = slot.fate() >= Fate::Failed
@@ -169,6 +174,7 @@ fn holder(
     if kind.is_some_and(|kind| child.kind.as_str() != kind) {
         return Err(rejection(id, kind, Unread::OtherKind));
     }
+
     if matches!(child.status, Status::Idle) {
         return Err(AttemptError::Idle);
     }
@@ -181,6 +187,7 @@ fn holder(
     {
         return Ok(owner.clone());
     }
+
     // A child that waits for a restart has no run that could read the request.
     let awaits_restart =
         matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. });

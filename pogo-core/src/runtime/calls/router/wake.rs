@@ -26,6 +26,7 @@ impl Router {
             changed = status.changed() => changed.map_err(|_closed| CallError::from(Stopped)),
             result = self.wake(target) => result,
         };
+
         match result {
             Err(error) if error.is_retryable() => progress.set_last_error(Some(error)),
             result => result?,
