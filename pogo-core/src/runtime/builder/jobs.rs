@@ -190,14 +190,15 @@ impl<B: Backends> Builder<B> {
         for (kind, configure) in mem::take(&mut self.settings) {
             // An empty list of `tasks` has only its set.
             let mut is_declared = self.sets.get(&kind).is_some_and(Vec::is_empty);
-            for spec in self.sets.values_mut().flatten().filter(|it| it.kind.as_str() == kind) {
+            for spec in self.sets.values_mut().flatten().filter(|spec| spec.kind.as_str() == kind) {
                 *spec = configure(spec.clone());
                 is_declared = true;
             }
-            for poller in self.pollers.iter_mut().filter(|it| it.kind.as_str() == kind) {
+            for poller in self.pollers.iter_mut().filter(|poller| poller.kind.as_str() == kind) {
                 poller.settings.push(Arc::clone(&configure));
                 is_declared = true;
             }
+
             if !is_declared {
                 return Err(StartError::NothingToConfigure { kind });
             }

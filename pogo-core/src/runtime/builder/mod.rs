@@ -134,6 +134,7 @@ impl Restarts {
             Some((restarts, window)) => RestartPolicy::counting(restarts, window),
             None => RestartPolicy::default(),
         };
+
         if let Some((first, longest)) = self.delays {
             if longest < first {
                 let reason = "the longest delay must not be shorter than the first";
@@ -142,6 +143,7 @@ impl Restarts {
             policy.first_delay = first;
             policy.longest_delay = longest;
         }
+
         if let Some((after, retry)) = self.quarantine {
             policy.patience = Some(after);
             policy.quarantine_retry = retry;
@@ -215,12 +217,14 @@ impl<B: Backends> Builder<B> {
         let role = plan.config.metadata.role();
         let backend = plan.joiner.membership.name();
         let timeout = plan.joiner.join.within;
+
         let member = match launch(plan).await {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
                 return Err(StartError::NoCluster { backend, waited });
             }
             inner => Supervisor::new(Arc::new(inner?)),
         };
+
         if role != Role::Voter {
             non_voters::admit(&member, backend, timeout).await?;
         }
@@ -280,7 +284,8 @@ impl<B: Backends> Builder<B> {
         A: DeserializeOwned + Send + 'static,
         S: 'static,
     {
-        match args.into_iter().map(|it| task_spec(kind, &it)).collect::<Result<Vec<_>, _>>() {
+        let specs = args.into_iter().map(|arg| task_spec(kind, &arg));
+        match specs.collect::<Result<Vec<_>, _>>() {
             Ok(specs) => self.kind_fn(kind, function).declare(kind, specs),
             Err(error) => self.with_error(error),
         }
@@ -595,12 +600,14 @@ impl<B: Backends> Builder<B> {
 
     pub(super) fn plan(mut self) -> Result<Plan, StartError> {
         let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
+
         self = self.complete_jobs()?;
         self.check_settings()?;
         self.apply_start_limits()?;
         let kinds = self.checked_kinds()?;
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
+
         let backend = self.open()?;
         let role = if backend.membership.votes() { Role::Voter } else { Role::NonVoter };
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
@@ -610,11 +617,13 @@ impl<B: Backends> Builder<B> {
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
+
         let cluster = match (&self.cluster, backend.cluster) {
             (Some(cluster), _) => ClusterName::new(cluster.as_str())?,
             (None, Some(cluster)) => cluster,
             (None, None) => ClusterName::new("pogo")?,
         };
+
         let name = match (&self.name, backend.name) {
             (Some(name), _) => MemberName::new(name.as_str())?,
             (None, Some(name)) => name,
@@ -629,6 +638,7 @@ impl<B: Backends> Builder<B> {
             Naming::Exact => NameChoice::Exactly(name),
             Naming::Suffixed => NameChoice::Suffixed(name),
         };
+
         let clock = Arc::new(SystemClock::start_now());
         let boot = BootId::from_random(u128::from_le_bytes(random()?));
         let seed = u64::from_le_bytes(random()?);
@@ -641,6 +651,7 @@ impl<B: Backends> Builder<B> {
             within: self.join_timeout,
             clock: Arc::<SystemClock>::clone(&clock),
         };
+
         let joiner = Joiner { membership: backend.membership, join, seed };
         Ok(Plan {
             joiner,
@@ -660,6 +671,7 @@ impl<B: Backends> Builder<B> {
         if !self.config.metadata.version.is_empty() {
             check_text("version", &self.config.metadata.version, limits::VERSION_BYTES)?;
         }
+
         self.config.restart = self.restarts.policy()?;
         for (setting, value) in [
             ("sync_interval", self.config.sync_interval),
@@ -676,12 +688,14 @@ impl<B: Backends> Builder<B> {
                 return Err(StartError::Setting { setting, reason: "must not be zero" });
             }
         }
+
         if self.host.max_running < HostConfig::MIN_RUNNING {
             return Err(StartError::Setting {
                 setting: "max_running_entities",
                 reason: "must be at least 4",
             });
         }
+
         self.config.min_members = positive("min_members", self.min_members)?;
         self.config.max_moves = positive("max_moves", self.max_moves)?;
         let invalid = StartError::Setting { setting: "max_load", reason: MaxLoadError::REASON };
@@ -694,9 +708,10 @@ impl<B: Backends> Builder<B> {
         let mut kinds = Kinds::default();
         kinds.host = self.host;
         kinds.isolated = self.checked_isolation()?;
+
         for (kind, code) in std::mem::take(&mut self.kinds) {
             let kind = Kind::new(kind)?;
-            if let Some(settings) = code.entity_settings().filter(|it| it.is_sharded)
+            if let Some(settings) = code.entity_settings().filter(|settings| settings.is_sharded)
                 && let Err(reason) = settings.shard_template(&kind)
             {
                 return Err(StartError::Sharding { kind, reason: reason.to_owned() });
@@ -705,12 +720,14 @@ impl<B: Backends> Builder<B> {
                 return Err(StartError::DuplicateKind { kind });
             }
         }
+
         for child in &self.children {
             kinds
                 .check(child)
                 .and_then(|()| Ok(child.fits(self.config.exclusivity)?))
                 .map_err(|source| StartError::Child { id: child.id.clone(), source })?;
         }
+
         self.advertise(&kinds)?;
         self.config.missing_state = kinds.missing_state();
         self.config.entities = kinds.entities();
@@ -736,12 +753,14 @@ impl<B: Backends> Builder<B> {
             let reason = "must not have more than 50,000 values in total";
             return Err(StartError::Setting { setting: "allow-lists", reason });
         }
+
         let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(AllowList::hides_kind);
         let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
         let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
         let names = kinds.names().filter(|kind| is_offered(kind)).cloned();
         self.config.metadata.kinds = names.chain(encoded).collect();
         self.config.allow_lists = allow_lists;
+
         if let Some(url) = self.config.http.as_ref().filter(|url| !url.is_empty()) {
             check_text("HTTP URL", url, limits::ENDPOINT_BYTES)?;
             self.config.metadata.kinds.extend(http_text(url).ok());
@@ -778,13 +797,13 @@ impl<B: Backends> Builder<B> {
 
     /// Returns the exclusivity of the scope, of each initial or declared child, and of singleton entities.
     fn modes<'a>(&'a self, sets: &'a [Arc<DeclaredSet>]) -> impl Iterator<Item = Exclusivity> {
-        let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
-        let of_entities = self.config.entities.values().filter_map(|it| it.exclusivity);
+        let children = self.children.iter().chain(sets.iter().flat_map(|set| &set.specs));
+        let of_entities = self.config.entities.values().filter_map(|entity| entity.exclusivity);
 
         std::iter::once(self.config.exclusivity)
             .chain(children.filter_map(|child| child.exclusivity))
             .chain(self.polled_modes.iter().copied())
-            .chain(of_entities.filter(|it| *it == Exclusivity::Singleton))
+            .chain(of_entities.filter(|mode| *mode == Exclusivity::Singleton))
     }
 
     /// Checks that the backend supports the exclusivity of the scope and of each initial or declared child.
@@ -799,6 +818,7 @@ impl<B: Backends> Builder<B> {
             Guarantee::BestEffort => self.config.accept_best_effort_claims,
             Guarantee::None => false,
         };
+
         let backend = membership.name();
         let capabilities = membership.capabilities();
         for (kind, entity) in &self.config.entities {
@@ -808,12 +828,14 @@ impl<B: Backends> Builder<B> {
                 return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
             }
         }
+
         for exclusivity in self.modes(sets) {
             let exclusivity = match (exclusivity, capabilities.quorum) {
                 (Exclusivity::Singleton, Some(size)) => Exclusivity::Quorum { size },
                 (Exclusivity::Singleton, None) if claims != Guarantee::None => Exclusivity::Strict,
                 (other, _) => other,
             };
+
             match (exclusivity, capabilities.lease_ttl) {
                 (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !capabilities.contacts => {
                     return Err(StartError::QuorumNotOffered { backend });

@@ -17,6 +17,7 @@ pub(super) async fn admit<B>(
     timeout: Duration,
 ) -> Result<(), StartError> {
     let sleep = |time| member.inner.ask(move |reply| Command::Sleep(time, reply));
+
     let finds_cluster = async {
         while !member.read(move |node| node.knows_entity_modes() && !node.is_lone_client()).await? {
             sleep(POLL_INTERVAL).await?;
@@ -28,6 +29,7 @@ pub(super) async fn admit<B>(
         found = finds_cluster => found.is_ok(),
         _ = sleep(timeout) => false,
     };
+
     let error = match member.inner.facts.miscounting_member.get() {
         Some(name) => StartError::OlderMember { member: name.clone() },
         None if has_cluster => return Ok(()),

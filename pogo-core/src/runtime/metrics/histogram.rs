@@ -83,7 +83,7 @@ impl Histogram {
 
     pub(super) fn to_proto(&self) -> proto::Histogram {
         to_proto(
-            BOUNDS.map(|it| it.as_secs_f64()),
+            BOUNDS.map(|bound| bound.as_secs_f64()),
             self.buckets,
             self.count,
             self.sum.as_secs_f64(),
@@ -106,6 +106,7 @@ pub(super) fn to_proto<const N: usize>(
         bucket.set_cumulative_count(total);
         bucket
     });
+
     let mut histogram = proto::Histogram::default();
     histogram.set_bucket(buckets.collect());
     histogram.set_sample_count(count);

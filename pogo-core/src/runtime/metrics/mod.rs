@@ -109,6 +109,7 @@ impl Metrics {
     pub fn register(&self, registry: &MetricsRegistry) {
         self.register_gauges(registry);
         self.register_counters(registry);
+
         let help = "Downtime of children before they resumed running on this member.";
         registry.add_histogram("pogo_gap_seconds", help, &self.gaps);
         let help =
@@ -120,15 +121,18 @@ impl Metrics {
             let help = "Age of this member's hold at each renewal.";
             registry.add_histogram("pogo_hold_age_seconds", help, ages);
         }
+
         let outcomes = self.calls.iter().flat_map(|(kind, calls)| {
             calls.outcomes.iter().map(|(outcome, count)| ([kind.as_str(), *outcome], *count))
         });
         let help = "Calls and casts that this member has sent, by the outcome of their delivery.";
         registry.add_counts(Counter, "pogo_calls_total", help, ["kind", "outcome"], outcomes);
+
         let latencies =
             self.calls.iter().map(|(kind, calls)| ([kind.as_str()], calls.latency.to_proto()));
         let help = "Duration of the calls and casts that this member has sent.";
         registry.add_histograms("pogo_call_seconds", help, ["kind"], latencies);
+
         entities::totals::register(registry, &self.entities);
         self.schedules.register(registry);
     }
@@ -141,6 +145,7 @@ impl Metrics {
             let series = counts.iter().map(|(status, count)| ([*status], *count));
             registry.add_counts(Gauge, name, help, ["status"], series);
         }
+
         let help = "Members that failed within the last hour and are not back.";
         registry.add(Gauge, "pogo_members_missing", help, self.members_missing);
         let help = "Members whose children cannot run, because their runtime is blocked.";
@@ -155,6 +160,7 @@ impl Metrics {
         registry.add(Gauge, "pogo_waiting_starts", help, self.waiting_starts);
         let help = "1 if the backend is healthy, otherwise 0.";
         registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
+
         if let Some(quorum) = &self.quorum {
             let counts = [
                 (["usable"], quorum.usable as u64),
@@ -164,6 +170,7 @@ impl Metrics {
             let help = "Voters that are usable, listed, and needed for a quorum.";
             registry.add_counts(Gauge, "pogo_voters", help, ["count"], counts);
         }
+
         if let Some(storage) = self.storage {
             registry.add(
                 Gauge,

@@ -74,6 +74,7 @@ pub(in crate::runtime) struct Receiver<T> {
 impl<T> Receiver<T> {
     pub(in crate::runtime) async fn changed(&mut self) -> Result<(), RecvError> {
         while let Some(waiters) = &self.waiters {
+            // Created before the check, so that a concurrent change is not missed.
             let notified = waiters.notified();
             if !matches!(self.values.has_changed(), Ok(false)) {
                 break;

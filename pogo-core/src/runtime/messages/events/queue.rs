@@ -79,21 +79,24 @@ impl Writer {
         if self.unsent.is_empty() {
             return;
         }
+
         self.readers.retain(Subscriber::is_alive);
         for reader in &self.readers {
             let Some(mut filter) = reader.filter.as_deref().map(lock) else { continue };
             filter.see(&self.unsent);
             let passed: Vec<_> =
-                self.unsent.iter().filter(|it| filter.passes(it)).cloned().collect();
+                self.unsent.iter().filter(|event| filter.passes(event)).cloned().collect();
             if !passed.is_empty() {
                 reader.send(Arc::new(passed), children);
             }
         }
+
         let mut unfiltered =
             self.readers.iter().filter(|reader| reader.filter.is_none()).peekable();
         if unfiltered.peek().is_none() {
             return self.unsent.clear();
         }
+
         let next_batch = Vec::with_capacity(self.unsent.len());
         let batch = Arc::new(std::mem::replace(&mut self.unsent, next_batch));
         unfiltered.for_each(|reader| reader.send(Arc::clone(&batch), children));
@@ -108,6 +111,7 @@ impl Subscriber {
     fn send(&self, batch: Arc<Vec<Event>>, children: usize) {
         let Some(backlog) = self.backlog.upgrade() else { return };
         let mut backlog = lock(&backlog);
+
         backlog.events = backlog.events.saturating_add(batch.len());
         backlog.is_dropped |= backlog.events > MIN_CAPACITY.max(children);
         if backlog.is_dropped {
@@ -135,6 +139,7 @@ impl Reader {
                     return Ok(Some(event.clone()));
                 }
             }
+
             self.batch = self.take()?;
             self.taken = 0;
             if self.batch.is_empty() && self.sent.changed().await.is_err() {

@@ -108,7 +108,8 @@ impl KindMeter {
 
     fn activity(&self, now: Instant) -> KindActivity {
         let counts = lock(&self.counts);
-        counts.recent.read(self.time(now), counts.totals.shown().map(|(at, it)| (at, it.name)))
+        let handlers = counts.totals.shown().map(|(index, handler)| (index, handler.name));
+        counts.recent.read(self.time(now), handlers)
     }
 }
 
@@ -139,11 +140,12 @@ impl RunMeter {
         if since == self.outbox_since {
             return;
         }
+
         let outboxes = &mut lock(&self.kind.counts).outboxes;
         if let Some(earlier) = self.outbox_since {
             outboxes.remove(&(earlier, self.load.run));
         }
-        outboxes.extend(since.map(|it| (it, self.load.run)));
+        outboxes.extend(since.map(|since| (since, self.load.run)));
         self.outbox_since = since;
     }
 }

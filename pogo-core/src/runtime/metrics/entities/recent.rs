@@ -66,8 +66,10 @@ impl Recent {
         if number > self.current.number {
             let next = Slice::new(number, self.current.handlers.len());
             self.earlier.push_back(mem::replace(&mut self.current, next));
-            let expired = self.earlier.partition_point(|it| it.number + WINDOW_SLICES <= number);
-            self.earlier.drain(..expired).for_each(|it| it.add_to(&mut self.steps));
+
+            let expired =
+                self.earlier.partition_point(|slice| slice.number + WINDOW_SLICES <= number);
+            self.earlier.drain(..expired).for_each(|slice| slice.add_to(&mut self.steps));
             self.steps.retain(|step, _| step + STEPS >= number / STEP_SLICES);
         }
         &mut self.current
@@ -81,7 +83,8 @@ impl Recent {
     ) -> KindActivity {
         let time = time.max(Duration::from_secs(self.current.number * SLICE_SECS));
         let window: Vec<_> =
-            self.slices().filter_map(|it| Some((it, weight(it.number, time)?))).collect();
+            self.slices().filter_map(|slice| Some((slice, weight(slice.number, time)?))).collect();
+
         let mut activity = KindActivity { history: self.history(time), ..KindActivity::default() };
         for (index, name) in handlers {
             let rates = activity.handlers.entry(name.to_owned()).or_default();
@@ -91,6 +94,7 @@ impl Recent {
                 }
             }
         }
+
         for (slice, weight) in window {
             for load in slice.ranked() {
                 let sum: &mut EntityLoad = activity.busiest.entry(load.id.clone()).or_default();
@@ -107,13 +111,15 @@ impl Recent {
 
     fn history(&self, time: Duration) -> Vec<(u64, Rates)> {
         let mut steps = self.steps.clone();
-        self.slices().for_each(|it| it.add_to(&mut steps));
+        self.slices().for_each(|slice| slice.add_to(&mut steps));
+
         let current = time.as_secs() / STEP.as_secs();
         let sample = |(step, tally): (&u64, &Tally)| {
             let middle = Duration::from_secs(step * STEP.as_secs()) + STEP / 2;
             let age = u64::try_from(time.saturating_sub(middle).as_millis()).unwrap_or(u64::MAX);
             (age, tally.to_rates(1.0 / STEP.as_secs_f64()))
         };
+
         let finished = steps.range(current.saturating_sub(STEPS)..current);
         finished.map(sample).filter(|(_, rates)| rates.turns > 0.0).collect()
     }
@@ -144,6 +150,7 @@ impl Slice {
         }
         load.turns = load.turns.saturating_add(1);
         load.time = load.time.saturating_add(turn.took);
+
         let Some(tally) = self.handlers.get_mut(turn.handler.0) else { return };
         tally.errors += u32::from(outcome.is_error());
         tally.rejections += u32::from(outcome == TurnOutcome::Rejected);
@@ -155,14 +162,14 @@ impl Slice {
     /// Updates both rankings after a run's turns have been counted.
     pub(super) fn rank(&mut self, load: &Load) {
         if load.slice == self.number && load.turns > 0 {
-            load.enter(&mut self.by_turns, |it| it.turns);
-            load.enter(&mut self.by_time, |it| it.time);
+            load.enter(&mut self.by_turns, |entry| entry.turns);
+            load.enter(&mut self.by_time, |entry| entry.time);
         }
     }
 
     /// Returns each run of the two rankings once.
     fn ranked(&self) -> impl Iterator<Item = &Load> {
-        let is_new = |load: &&Load| self.by_turns.iter().all(|it| it.run != load.run);
+        let is_new = |load: &&Load| self.by_turns.iter().all(|entry| entry.run != load.run);
         self.by_turns.iter().chain(self.by_time.iter().filter(is_new))
     }
 
@@ -198,12 +205,12 @@ impl Load {
 
     /// Updates this run's entry, or replaces the lowest entry if this run has passed it.
     fn enter<K: Ord>(&self, ranking: &mut Vec<Self>, key: impl Fn(&Self) -> K) {
-        if let Some(entry) = ranking.iter_mut().find(|it| it.run == self.run) {
+        if let Some(entry) = ranking.iter_mut().find(|entry| entry.run == self.run) {
             entry.turns = self.turns;
             entry.time = self.time;
         } else if ranking.len() < RANKED {
             ranking.push(self.clone());
-        } else if let Some(lowest) = ranking.iter_mut().min_by_key(|it| key(it))
+        } else if let Some(lowest) = ranking.iter_mut().min_by_key(|entry| key(entry))
             && key(lowest) < key(self)
         {
             *lowest = self.clone();

@@ -58,7 +58,7 @@ impl KindTotals {
     /// Returns the kind's own handlers, and the built-in ones that have been used, each with its index.
     pub(super) fn shown(&self) -> impl Iterator<Item = (usize, &HandlerTotals)> {
         let all = self.handlers.iter().enumerate();
-        all.filter(|(at, it)| *at >= HandlerIndex::BUILT_IN.len() || it.times.count() > 0)
+        all.filter(|(at, handler)| *at >= HandlerIndex::BUILT_IN.len() || handler.times.count() > 0)
     }
 }
 
@@ -73,8 +73,8 @@ impl HandlerTotals {
 
 impl Sizes {
     pub(super) fn take(&mut self, bytes: usize) {
-        if let Some((count, _)) = self.buckets.iter_mut().zip(SIZE_BOUNDS).find(|it| bytes <= it.1)
-        {
+        let mut buckets = self.buckets.iter_mut().zip(SIZE_BOUNDS);
+        if let Some((count, _)) = buckets.find(|(_, bound)| bytes <= *bound) {
             *count += 1;
         }
         self.count += 1;
@@ -83,7 +83,7 @@ impl Sizes {
 
     #[expect(clippy::cast_precision_loss, reason = "Prometheus stores all samples as `f64`")]
     fn to_proto(&self) -> proto::Histogram {
-        to_proto(SIZE_BOUNDS.map(|it| it as f64), self.buckets, self.count, self.sum as f64)
+        to_proto(SIZE_BOUNDS.map(|bound| bound as f64), self.buckets, self.count, self.sum as f64)
     }
 }
 
@@ -98,6 +98,7 @@ pub(in crate::runtime) fn register(
             handlers.entry([*kind, handler.name]).or_default().add(handler);
         }
     }
+
     let outcomes = handlers.iter().flat_map(|(&[kind, handler], totals)| {
         let counts = TurnOutcome::LABELS.into_iter().zip(totals.outcomes);
         let used = counts.filter(|(outcome, count)| *count > 0 || *outcome == "ok");
@@ -107,15 +108,15 @@ pub(in crate::runtime) fn register(
     let help = "Requests, messages, results, alarms and effects that entities on this member have handled.";
     registry.add_counts(MetricKind::Counter, name, help, ["kind", "handler", "outcome"], outcomes);
 
-    let times = handlers.iter().map(|(labels, it)| (*labels, it.times.to_proto()));
+    let times = handlers.iter().map(|(labels, handler)| (*labels, handler.times.to_proto()));
     let help = "Time for which a handler occupied its entity, without the wait for the store.";
     registry.add_histograms("pogo_entity_handler_seconds", help, ["kind", "handler"], times);
 
-    let sizes = kinds.iter().map(|(kind, it)| ([*kind], it.states.to_proto()));
+    let sizes = kinds.iter().map(|(kind, totals)| ([*kind], totals.states.to_proto()));
     let help = "Size of the state in each write of an entity on this member.";
     registry.add_histograms("pogo_entity_state_bytes", help, ["kind"], sizes);
 
-    let ages = kinds.iter().map(|(kind, it)| ([*kind], it.outbox_age.as_secs_f64()));
+    let ages = kinds.iter().map(|(kind, totals)| ([*kind], totals.outbox_age.as_secs_f64()));
     let help = "Longest time for which an outbox on this member has waited for a delivery.";
     registry.add_series(MetricKind::Gauge, "pogo_entity_outbox_age_seconds", help, ["kind"], ages);
 }
