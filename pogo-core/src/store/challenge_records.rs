@@ -22,7 +22,7 @@ pub(super) fn divert(event: &mut Event, records: &Records) -> bool {
     }
 
     let Event::Owned(member, updates) = event else { return false };
-    let challenges = updates.extract_if(.., |it| it.key.as_str() == CHALLENGE_RECORD);
+    let challenges = updates.extract_if(.., |update| update.key.as_str() == CHALLENGE_RECORD);
     let Some(latest) = challenges.last() else { return false };
 
     records.send_modify(|all| match latest.value {

@@ -56,6 +56,7 @@ pub fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Option<T> {
     if let Ok((value, [])) = postcard::take_from_bytes(value) {
         return Some(value);
     }
+
     let key = String::from_utf8_lossy(key);
     tracing::warn!(target: LOG, %key, "ignoring a stored value that is corrupt or was not written by pogo");
     None
@@ -76,16 +77,17 @@ pub(super) fn segments(
             parts.push(Vec::new());
             size = 0;
         }
+
         size += len;
         if let Some(part) = parts.last_mut() {
             part.push(update);
         }
     }
+
     let last = parts.len() - 1;
-    let parts = parts.into_iter().enumerate();
-    parts
-        .map(|(index, updates)| encode(&Segment { is_repeat, has_more: index < last, updates }))
-        .collect()
+    let encode_part =
+        |(index, updates)| encode(&Segment { is_repeat, has_more: index < last, updates });
+    parts.into_iter().enumerate().map(encode_part).collect()
 }
 
 #[cfg(test)]

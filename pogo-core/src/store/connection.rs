@@ -185,6 +185,7 @@ impl Outage {
         if self.reported.as_deref() == Some(reason) {
             return false;
         }
+
         let health = Health::Degraded { reason: reason.to_owned() };
         self.events.send(FeedItem::Event(Event::Health(health)));
         self.reported = Some(reason.to_owned());

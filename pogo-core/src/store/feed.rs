@@ -59,6 +59,7 @@ impl Sender {
             }
             self.sizes.observe(event);
         }
+
         self.unread.count.fetch_add(1, Ordering::AcqRel);
         if self.items.send(item).is_err() {
             tracing::debug!(target: LOG, "discarding an event: the session's event stream was dropped");
@@ -94,15 +95,14 @@ pub struct Receiver {
 pub fn channel() -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let unread = Arc::<Unread>::default();
-    (
-        Sender {
-            items: sender,
-            unread: Arc::clone(&unread),
-            sizes: Arc::default(),
-            challenges: challenge_records::Records::default(),
-        },
-        Receiver { receiver, unread },
-    )
+
+    let sender = Sender {
+        items: sender,
+        unread: Arc::clone(&unread),
+        sizes: Arc::default(),
+        challenges: challenge_records::Records::default(),
+    };
+    (sender, Receiver { receiver, unread })
 }
 
 /// A session that tracks the revision of its latest write.
@@ -133,6 +133,7 @@ impl<S, P> Events<S, P> {
         let item = self.receiver.receiver.poll_recv(context);
         if matches!(item, Poll::Ready(Some(_))) {
             let unread = &self.receiver.unread;
+            // Only the item that brings the count back to the limit wakes the sender.
             if unread.count.fetch_sub(1, Ordering::AcqRel) == MAX_UNREAD + 1 {
                 unread.has_room.notify_one();
             }
@@ -150,6 +151,7 @@ impl<S: Written, P: Unpin> Stream for Events<S, P> {
                 self.is_syncing = false;
                 return Poll::Ready(Some(Event::Synced));
             }
+
             match self.poll_item(cx) {
                 Poll::Ready(Some(FeedItem::Event(Event::Synced))) => self.is_syncing = true,
                 Poll::Ready(Some(FeedItem::Event(Event::Reset { rolled_back }))) => {

@@ -48,14 +48,14 @@ impl FeedRecord {
         let mut events = Vec::new();
         for (key, record) in records {
             match (events.last_mut(), record) {
-                (Some(Event::Shared(last)), Self::Whole(it)) if last.len() < len => {
-                    last.push((key, it));
+                (Some(Event::Shared(last)), Self::Whole(record)) if last.len() < len => {
+                    last.push((key, record));
                 }
-                (Some(Event::Summaries(last)), Self::Summary(it)) if last.len() < len => {
-                    last.push((key, it));
+                (Some(Event::Summaries(last)), Self::Summary(summary)) if last.len() < len => {
+                    last.push((key, summary));
                 }
-                (_, Self::Whole(it)) => events.push(Event::Shared(vec![(key, it)])),
-                (_, Self::Summary(it)) => events.push(Event::Summaries(vec![(key, it)])),
+                (_, Self::Whole(record)) => events.push(Event::Shared(vec![(key, record)])),
+                (_, Self::Summary(summary)) => events.push(Event::Summaries(vec![(key, summary)])),
             }
         }
         events
@@ -77,6 +77,7 @@ impl SnapshotRecords {
     /// Applies the next segment of a member's log.
     pub fn add_segment(&mut self, member: &MemberName, segment: Segment) {
         let Some(updates) = self.reports.read(member, segment) else { return };
+
         let records = self.owned.entry(member.clone()).or_default();
         for OwnedUpdate { key, value } in updates {
             match value {
@@ -95,11 +96,14 @@ impl SnapshotRecords {
     /// Takes the events for the shared records, and for the owned records of `members`.
     pub fn take_events<'a>(&mut self, members: impl Iterator<Item = &'a MemberId>) -> Vec<Event> {
         let mut events = FeedRecord::events(std::mem::take(&mut self.shared), SHARED_CHUNK);
+
         for id in members {
             let records = self.owned.remove(&id.name).into_iter().flatten();
             let updates: Vec<_> =
                 records.map(|(key, value)| OwnedUpdate { key, value: Some(value) }).collect();
-            events.extend(updates.chunks(CHUNK).map(|it| Event::Owned(id.clone(), it.to_vec())));
+            for chunk in updates.chunks(CHUNK) {
+                events.push(Event::Owned(id.clone(), chunk.to_vec()));
+            }
         }
         events
     }
@@ -108,7 +112,7 @@ impl SnapshotRecords {
 /// Returns the latest value of each key in a member's log. The segments must be in write order.
 pub fn latest_values(segments: impl Iterator<Item = Segment>, keys: &[Key]) -> Vec<Option<Bytes>> {
     let mut found = vec![None; keys.len()];
-    for update in segments.flat_map(|it| it.updates) {
+    for update in segments.flat_map(|segment| segment.updates) {
         let slots = keys.iter().zip(&mut found).filter(|(key, _)| **key == update.key);
         slots.for_each(|(_, slot)| slot.clone_from(&update.value));
     }

@@ -117,6 +117,7 @@ impl JoinedGeneration {
         if self.epoch.is_some() {
             return Ok(());
         }
+
         let reason = "the store's fencing token epoch is not known, so strict children cannot start: if \
              the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`";
         Err(MembershipError::Unavailable { backend, reason: reason.to_owned() })
@@ -184,6 +185,7 @@ impl KnownState {
     ) -> Option<NextGeneration> {
         let has_lost = self.has_lost(there, is_older);
         let epoch = there.and_then(|there| there.epoch);
+
         let raised = match (epoch, self.epoch) {
             (Some(there), Some(known)) if known > there || (known == there && has_lost) => {
                 Some(known + 1)
@@ -192,6 +194,7 @@ impl KnownState {
             (None, None) if !has_lost => first_epoch,
             _ => None,
         };
+
         // Keep a generation that another member started after the same loss, even if its revision
         // is low.
         let is_next = self
@@ -201,6 +204,7 @@ impl KnownState {
         if raised.is_none() && there.is_some() && !is_stale {
             return None;
         }
+
         let epoch = raised.or_else(|| epoch.map(|epoch| epoch + u64::from(is_stale)));
         Some(NextGeneration { epoch, settles: has_lost || self.epoch.is_some() })
     }
@@ -274,6 +278,7 @@ pub fn next_epoch(there: Option<u64>, requested: Option<u64>) -> Result<u64, Epo
         (Some(there), None) => there + 1,
         (_, Some(requested)) => requested,
     };
+
     let there = there.unwrap_or(0);
     if epoch <= there || epoch > LARGEST_EPOCH {
         return Err(EpochError::NotHigher { there });

@@ -78,21 +78,27 @@ impl<C: Send + Sync> Lanes<C> {
         let is_bulk = bytes > SMALL_BYTES;
         let lane = if is_bulk { &self.bulk } else { &self.small };
         let permit = lane.acquire().await.map_err(|_closed| MembershipError::SessionEnded)?;
+
         let (main, id) = link.connection()?;
         let mut connection = Arc::clone(&main);
+
         if is_bulk {
             let mut bulk = self.bulk_connection.lock().await;
-            let usable = bulk.take().filter(|it| it.beside == id && it.used.elapsed() < BULK_IDLE);
+            let is_usable =
+                |kept: &BulkConnection<C>| kept.beside == id && kept.used.elapsed() < BULK_IDLE;
+            let usable = bulk.take().filter(is_usable);
             let opened = match usable {
                 Some(usable) => Some(usable.connection),
                 None => Box::pin(open(Arc::clone(&main))).await.map(Arc::new),
             };
+
             if let Some(opened) = opened {
                 connection = Arc::clone(&opened);
                 *bulk =
                     Some(BulkConnection { connection: opened, beside: id, used: Instant::now() });
             }
         }
+
         Ok(Admitted { connection, main, id, _permit: permit })
     }
 }

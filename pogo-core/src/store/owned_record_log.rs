@@ -60,10 +60,13 @@ impl Log {
         if !is_heavy && self.next - self.first <= MAX_SEGMENTS {
             return None;
         }
-        let all = self.records.iter();
-        let all =
-            all.map(|(key, value)| OwnedUpdate { key: key.clone(), value: Some(value.clone()) });
-        Some((self.next, segments(all.collect(), MAX_SEGMENT_BYTES, true)))
+
+        let update = |(key, value): (&Key, &Bytes)| OwnedUpdate {
+            key: key.clone(),
+            value: Some(value.clone()),
+        };
+        let live = self.records.iter().map(update).collect();
+        Some((self.next, segments(live, MAX_SEGMENT_BYTES, true)))
     }
 
     /// Records a completed compaction that starts at segment `first`.
@@ -81,6 +84,7 @@ impl Log {
             }
             None => self.records.remove(&update.key),
         };
+
         if let Some(former) = former {
             self.size = self.size.saturating_sub(former.len() + key_size);
         }

@@ -5,8 +5,8 @@
 /// # Errors
 /// Returns a message unless `text` is a whole size above zero.
 pub fn parse_quota(text: &str) -> Result<u64, String> {
-    let (number, unit) =
-        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "mb" | "m" => 1_000_000,
@@ -15,8 +15,10 @@ pub fn parse_quota(text: &str) -> Result<u64, String> {
         "gib" | "gi" => 1 << 30,
         _ => 0,
     };
-    let bytes = number.parse::<u64>().ok().and_then(|it| it.checked_mul(unit)).filter(|it| *it > 0);
-    bytes.ok_or_else(|| {
+
+    // An unknown unit gives 0, which is rejected like a size of zero.
+    let bytes = number.parse::<u64>().ok().and_then(|count| count.checked_mul(unit));
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
         format!("invalid `quota` {text:?}: expected a whole size, as in `8GiB` or `500MB`")
     })
 }

@@ -43,7 +43,7 @@ pub struct StoredRecord {
 impl StoredRecord {
     /// Returns whether a record with this stamp is stored.
     pub fn has(&self, stamp: Stamp) -> bool {
-        self.record.as_ref().is_some_and(|it| it.stamp == stamp)
+        self.record.as_ref().is_some_and(|record| record.stamp == stamp)
     }
 }
 
@@ -76,7 +76,7 @@ impl Write<'_> {
     /// Returns the bytes with which the encoded record must begin, if they replace the revision as the condition. No
     /// other stamp begins with them. This is `None` unless the table [compares stamps](Table::compares_stamps).
     pub fn expected_prefix(&self) -> Option<Vec<u8>> {
-        self.expected_stamp().map(|it| encode(&it))
+        self.expected_stamp().map(|stamp| encode(&stamp))
     }
 
     /// Returns the stamp that this write replaces, unless the stored record has been read.
@@ -124,11 +124,12 @@ pub trait Table: Sync {
 /// Returns [`MembershipError`] if the whole batch failed or got no response.
 pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, MembershipError> {
     let mut outcomes: Vec<Option<PutOutcome>> = vec![None; batch.len()];
+
     // Writes to the same key go in separate rounds, so that each sees the previous one.
     let mut rounds: Vec<Vec<(usize, &Put)>> = Vec::new();
     let mut seen: BTreeMap<&Key, usize> = BTreeMap::new();
     for (index, put) in batch.iter().enumerate() {
-        let round = seen.entry(&put.key).and_modify(|it| *it += 1).or_insert(0);
+        let round = seen.entry(&put.key).and_modify(|round| *round += 1).or_insert(0);
         if rounds.len() <= *round {
             rounds.push(Vec::new());
         }
@@ -136,6 +137,7 @@ pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, M
             round.push((index, put));
         }
     }
+
     for round in rounds {
         match put_distinct(table, round, &mut outcomes).await {
             Ok(()) => {}
@@ -147,7 +149,8 @@ pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, M
             Err(error) => return Err(error),
         }
     }
-    Ok(outcomes.into_iter().map(|it| it.unwrap_or(PutOutcome::Ambiguous)).collect())
+
+    Ok(outcomes.into_iter().map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
 }
 
 /// Writes records whose keys are all distinct.
@@ -165,6 +168,7 @@ async fn put_distinct(
             Write { index, put, value, stored }
         })
         .collect();
+
     for _ in 0..MAX_ATTEMPTS {
         if writes.is_empty() {
             return Ok(());
@@ -172,6 +176,7 @@ async fn put_distinct(
         try_all(table, &mut writes, outcomes).await?;
         writes.retain(|write| outcomes.get(write.index).is_some_and(Option::is_none));
     }
+
     let why = "too many concurrent writes to the same records; retry later";
     Err(MembershipError::Unavailable { backend: table.backend(), reason: why.to_owned() })
 }
@@ -188,19 +193,22 @@ async fn try_all(
         write.stored.is_none() && !(compares_stamps && write.expected_stamp().is_some())
     };
     let unknown: Vec<Key> =
-        writes.iter().filter(|it| must_read(it)).map(|write| write.put.key.clone()).collect();
+        writes.iter().filter(|write| must_read(write)).map(|write| write.put.key.clone()).collect();
     if !unknown.is_empty() {
         let mut found = table.read(&unknown).await?.into_iter();
-        for write in writes.iter_mut().filter(|it| must_read(it)) {
+        for write in writes.iter_mut().filter(|write| must_read(write)) {
             write.stored = found.next();
         }
     }
+
     for write in writes.iter() {
-        let judged = write.stored.as_ref().and_then(|it| write.put.judge(it.record.as_ref()));
+        let judged =
+            write.stored.as_ref().and_then(|stored| write.put.judge(stored.record.as_ref()));
         if let (Some(slot), Some(judged)) = (outcomes.get_mut(write.index), judged) {
             *slot = Some(judged);
         }
     }
+
     let mut due: Vec<&mut Write<'_>> = writes
         .iter_mut()
         .filter(|write| outcomes.get(write.index).is_some_and(Option::is_none))
@@ -208,6 +216,7 @@ async fn try_all(
     while !due.is_empty() {
         let count = table.fitting(&mut due.iter().map(|write| write.value.len()));
         let rest = due.split_off(count.clamp(1, due.len()));
+
         let refused = table.write(&due).await?;
         for (write, stored) in due.iter_mut().zip(refused) {
             match stored {
@@ -219,6 +228,7 @@ async fn try_all(
                 stored => write.stored = stored,
             }
         }
+
         due = rest;
     }
     Ok(())

@@ -9,7 +9,10 @@ use rustc_hash::FxHashMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::lock;
-use crate::{membership::Event, record::Key};
+use crate::{
+    membership::Event,
+    record::{Key, Record},
+};
 
 /// Values up to this many bytes are tracked only for the total.
 const UNTRACKED_BYTES: usize = 4 * 1024;
@@ -31,8 +34,8 @@ struct Sizes {
 impl Sizes {
     /// Returns the size of a large value, or 0 for any other.
     fn of_large(&self, key: &Key) -> usize {
-        let bytes = self.by_key.get(&hash(key)).map(|it| *it as usize);
-        bytes.filter(|it| *it > UNTRACKED_BYTES).unwrap_or_default()
+        let bytes = self.by_key.get(&hash(key)).map(|bytes| *bytes as usize);
+        bytes.filter(|bytes| *bytes > UNTRACKED_BYTES).unwrap_or_default()
     }
 }
 
@@ -43,13 +46,10 @@ fn hash(key: &Key) -> u32 {
 impl ValueSizes {
     pub(super) fn observe(&self, event: &Event) {
         if let Event::Shared(records) = event {
-            self.note(
-                records
-                    .iter()
-                    .map(|(key, it)| (key, Some(it.value.as_ref().map_or(0, bytes::Bytes::len)))),
-            );
+            let size = |record: &Record| record.value.as_ref().map_or(0, bytes::Bytes::len);
+            self.note(records.iter().map(|(key, record)| (key, Some(size(record)))));
         } else if let Event::Summaries(summaries) = event {
-            self.note(summaries.iter().map(|(key, it)| (key, Some(it.bytes()))));
+            self.note(summaries.iter().map(|(key, summary)| (key, Some(summary.bytes()))));
         } else if let Event::SharedGone(keys) = event {
             self.note(keys.iter().map(|key| (key, None)));
         } else if matches!(event, Event::Reset { .. }) {
@@ -63,13 +63,15 @@ impl ValueSizes {
     fn note<'a>(&self, values: impl Iterator<Item = (&'a Key, Option<usize>)>) {
         let mut sizes = lock(&self.0);
         for (key, bytes) in values {
-            let is_tracked = |it: &usize| *it > UNTRACKED_BYTES || sizes.total.is_some();
-            let bytes = bytes.filter(is_tracked).map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+            let is_tracked = |size: &usize| *size > UNTRACKED_BYTES || sizes.total.is_some();
+            let bytes =
+                bytes.filter(is_tracked).map(|size| u32::try_from(size).unwrap_or(u32::MAX));
             let before = match bytes {
                 Some(bytes) => sizes.by_key.insert(hash(key), bytes),
                 None => sizes.by_key.remove(&hash(key)),
             };
-            let stored = |it: u32| u64::from(it) + key.as_str().len() as u64 + RECORD_OVERHEAD;
+
+            let stored = |size: u32| u64::from(size) + key.as_str().len() as u64 + RECORD_OVERHEAD;
             if let Some(total) = &mut sizes.total {
                 *total =
                     (*total + bytes.map_or(0, stored)).saturating_sub(before.map_or(0, stored));
@@ -91,6 +93,7 @@ impl ValueSizes {
     pub fn split<'a>(&self, mut keys: &'a [Key], max_keys: usize) -> Vec<(&'a [Key], usize)> {
         let sizes = lock(&self.0);
         let mut reads = Vec::new();
+
         while !keys.is_empty() {
             let mut count = 0;
             let mut bytes = 0;
@@ -101,6 +104,7 @@ impl ValueSizes {
                 count += 1;
                 bytes += size;
             }
+
             let (read, rest) = keys.split_at(count);
             reads.push((read, bytes));
             keys = rest;

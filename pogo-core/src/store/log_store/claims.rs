@@ -29,10 +29,12 @@ impl<S: SessionRequests> Claims for Handle<S> {
         self.shared.entered.require_epoch(S::NAME)?;
         let corrupt =
             || unavailable(S::NAME, "a stored claim is corrupt or was not written by pogo");
+
         let mut outcomes = Vec::with_capacity(keys.len());
         let limit = &self.shared.limits.claims;
         for keys in keys.chunks(limit.get().items) {
             let acquire = confirmed(&self.shared, S::acquire(&self.shared, keys));
+
             for claim in limit.measure(BatchSize::items(keys.len()), acquire).await? {
                 let StoredClaim { owner, number } = claim.ok_or_else(corrupt)?;
                 let token = self.shared.entered.token(number).ok_or_else(corrupt)?;
@@ -43,6 +45,7 @@ impl<S: SessionRequests> Claims for Handle<S> {
                 });
             }
         }
+
         Ok(outcomes)
     }
 

@@ -64,9 +64,10 @@ impl DumpPositions {
     /// Returns the lowest of `entry` and the positions.
     pub(super) fn lowest(&self, entry: i64) -> i64 {
         let mut positions = lock(&self.0);
-        positions.retain(|it| it.strong_count() > 0);
+        positions.retain(|position| position.strong_count() > 0);
+
         let entries = positions.iter().filter_map(Weak::upgrade);
-        entries.map(|it| it.load(Ordering::Relaxed)).fold(entry, i64::min)
+        entries.map(|position| position.load(Ordering::Relaxed)).fold(entry, i64::min)
     }
 }
 
@@ -91,6 +92,7 @@ pub(super) async fn page<S: SessionRequests>(
         None => Position::begin(shared).await?,
         Some(cursor) => cursor.position::<Position>().cloned().ok_or_else(reconnected)?,
     };
+
     let mut records = Vec::new();
     if !position.is_scanned {
         let limit = &shared.limits.dump_pages;
@@ -103,11 +105,14 @@ pub(super) async fn page<S: SessionRequests>(
         position.cursor = scan.next;
         records = scan.records;
     }
+
     let reread = position.reread(shared).await?;
     records.extend(reread.records);
+
     if shared.link.connection()?.1 != position.link {
         return Err(reconnected());
     }
+
     if position.is_scanned {
         if reread.is_complete {
             return Ok(DumpPage::new(records, None));
@@ -117,6 +122,7 @@ pub(super) async fn page<S: SessionRequests>(
             return Err(unavailable(S::NAME, "the records change faster than they can be read"));
         }
     }
+
     Ok(DumpPage::new(records, Some(DumpCursor::new(position))))
 }
 
@@ -132,6 +138,7 @@ impl Position {
             rereads: 0,
             reported: shared.dumps.add(known),
         };
+
         position.reread(shared).await?;
         Ok(position)
     }
@@ -143,6 +150,7 @@ impl Position {
         let Some(reread) = S::reread(shared, self.log).await? else {
             return Err(unavailable(S::NAME, "the log was trimmed during the read"));
         };
+
         self.log = Some(reread.position);
         self.reported.store(reread.position.entry, Ordering::Relaxed);
         Ok(reread)

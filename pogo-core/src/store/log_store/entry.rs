@@ -31,7 +31,9 @@ pub struct Entry {
 impl Entry {
     /// Returns whether the entry only says that children have stored checkpoints.
     pub fn is_routine(&self) -> bool {
-        self.changes.iter().all(|it| matches!(it, Change::Shared(_, FeedRecord::Summary(_))))
+        let is_checkpoint =
+            |change: &Change| matches!(change, Change::Shared(_, FeedRecord::Summary(_)));
+        self.changes.iter().all(is_checkpoint)
     }
 }
 
@@ -76,6 +78,7 @@ impl Change {
         let subject = std::str::from_utf8(subject).ok()?;
         let name = || MemberName::new(subject).ok();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+
         Some(match tag {
             b'+' => Self::Up(registered(value)?),
             b'-' => {

@@ -41,10 +41,12 @@ impl<S: LogStore> Feed<S> {
         for event in snapshot.events() {
             self.shared.emit(event);
         }
+
         self.members =
             snapshot.members.into_values().map(|info| (info.id.name.clone(), info.id)).collect();
         self.reports = snapshot.records.reports;
         self.emitted = Some(snapshot.entry);
+
         self.shared.events.send(FeedItem::UpTo(snapshot.entry));
         self.shared.emit(Event::Synced);
     }
@@ -58,10 +60,13 @@ impl<S: LogStore> Feed<S> {
         loop {
             let reader = open_checked_reader(&self.shared.store, connection).await;
             let mut reader = reader.map_err(StoreError::disconnect_reason)?;
+
             if self.emitted.is_none() {
                 self.resynchronize(&reader).await.map_err(StoreError::disconnect_reason)?;
             }
+
             match self.read_until_gap(&mut reader, &mut page).await {
+                // Entries are missing, so the next round reads a new snapshot.
                 Ok(()) => self.emitted = None,
                 Err(failure) if failure.kind == ErrorKind::TimedOut && page.shrink() => {}
                 Err(failure) => return Err(failure.disconnect_reason()),
@@ -72,16 +77,19 @@ impl<S: LogStore> Feed<S> {
     async fn resynchronize(&mut self, reader: &S::Reader) -> Result<(), StoreError> {
         let Shared { me, entered, .. } = &*self.shared;
         let snapshot = Snapshot::read(S::NAME, reader, me, &JoinProgress::new()).await?;
+
         let is_member = snapshot.members.get(&me.name).is_some_and(|info| info.id == *me);
         if snapshot.generation != entered.life.value() || !is_member {
             return Err(StoreError::GONE);
         }
+
         self.shared.note_emitted(snapshot.entry, snapshot.label.clone());
         if let Some((key, entry)) = &snapshot.newest
             && !is_mutated("new snapshot has no witness")
         {
             self.shared.note_record(key, *entry);
         }
+
         self.emit_snapshot(snapshot, false);
         Ok(())
     }
@@ -96,15 +104,19 @@ impl<S: LogStore> Feed<S> {
             self.shared.events.has_room().await;
             let newest = self.shared.newest.load(Ordering::Acquire);
             let entries = reader.next_entries(emitted, page.get()).await?;
+
             let has_gap =
                 !is_consecutive(&entries, emitted) && !is_mutated("feed skips trimmed entries");
             // A renewal may have reported newer entries that the log no longer has.
-            if (entries.is_empty() && newest > emitted) || has_gap {
+            let is_trimmed = entries.is_empty() && newest > emitted;
+            if is_trimmed || has_gap {
                 break;
             }
-            let bytes = entries.iter().map(|it| it.bytes).sum();
+
+            let bytes = entries.iter().map(|entry| entry.bytes).sum();
             page.adapt(entries.len(), bytes);
-            entries.into_iter().try_for_each(|it| self.apply(it))?;
+            entries.into_iter().try_for_each(|entry| self.apply(entry))?;
+
             unreported += bytes;
             if unreported >= REPORT_AFTER_BYTES {
                 unreported = 0;
@@ -118,6 +130,7 @@ impl<S: LogStore> Feed<S> {
         let mut records = Vec::new();
         let mut free = Vec::new();
         let mut collected = Vec::new();
+
         for change in entry.changes {
             match change {
                 Change::Shared(key, record) => {
@@ -139,6 +152,7 @@ impl<S: LogStore> Feed<S> {
                 }
             }
         }
+
         for event in FeedRecord::events(records, usize::MAX) {
             self.shared.emit(event);
         }
@@ -148,6 +162,7 @@ impl<S: LogStore> Feed<S> {
         if !free.is_empty() {
             self.shared.emit(Event::ClaimFree(free));
         }
+
         self.shared.note_emitted(entry.number, Some(entry.label));
         self.emitted = Some(entry.number);
         self.shared.events.send(FeedItem::UpTo(entry.number));
@@ -159,11 +174,11 @@ impl<S: LogStore> Feed<S> {
     }
 
     fn up(&mut self, info: MemberInfo) -> Result<(), StoreError> {
-        if let Some(known) =
-            self.members.get(&info.id.name).filter(|known| **known != info.id).cloned()
-        {
+        let previous = self.members.get(&info.id.name).filter(|known| **known != info.id).cloned();
+        if let Some(known) = previous {
             self.down(&known.name, &session_id(&known), DownReason::Replaced)?;
         }
+
         self.members.insert(info.id.name.clone(), info.id.clone());
         self.shared.emit(Event::MemberUp(info));
         Ok(())
@@ -178,6 +193,7 @@ impl<S: LogStore> Feed<S> {
         let Some(id) = self.member(name, session) else { return Ok(()) };
         self.members.remove(name);
         self.reports.forget(name);
+
         if id == self.shared.me {
             return Err(StoreError::GONE);
         }

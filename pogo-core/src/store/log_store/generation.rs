@@ -101,6 +101,7 @@ pub(super) async fn is_intact<S: LogStore>(
 ) -> Result<bool, StoreError> {
     let memory = lock(&shared.memory).clone();
     let stored = shared.store.read_generation(connection, &memory.known).await?;
+
     let is_older = stored.is_older_than(&memory) && !is_mutated("replica is taken to know all");
     let has_all_writes = stored.decode_generation() == Some(shared.entered.life) && !is_older;
     Ok(has_all_writes && is_hold_intact(shared, connection).await?)
@@ -150,6 +151,7 @@ pub(super) async fn enter<S: LogStore>(
     let memory = &lock(retained).clone();
     let known = &memory.known;
     let first = store.is_new().then(|| first_epoch(now));
+
     let mut rolled_back = false;
     loop {
         let stored = store.read_generation(connection, known).await.map_err(read_error)?;
@@ -168,6 +170,7 @@ pub(super) async fn enter<S: LogStore>(
         let Some(next) = known.next(generation, is_older, first) else {
             return Ok(JoinedGeneration::new(generation, NO_CLUSTER_ID, rolled_back));
         };
+
         let generation = successor(store, known.life.map(|(known, _)| known), next.epoch)?;
         if begin(store, connection, stored.generation, generation, next.settles).await? {
             return Ok(JoinedGeneration::new(Some(generation), NO_CLUSTER_ID, rolled_back));
@@ -184,9 +187,10 @@ pub(super) async fn raise_epoch<S: SessionRequests>(
     let Some(next) = entered.raised(at_least, store.random_u64()?, clock.now().wall) else {
         return Ok(());
     };
+
     let (connection, _) = shared.link.connection()?;
     begin(store, &connection, entered.life.value(), next, true).await?;
-    S::replicate_beside(shared, &connection).await.map_err(|it| it.after_write(S::NAME))
+    S::replicate_beside(shared, &connection).await.map_err(|failure| failure.after_write(S::NAME))
 }
 
 fn successor(
@@ -194,7 +198,7 @@ fn successor(
     previous: Option<StoreGeneration>,
     epoch: Option<u64>,
 ) -> Result<StoreGeneration, MembershipError> {
-    let after = previous.map(|it| it.number);
+    let after = previous.map(|generation| generation.number);
     Ok(StoreGeneration { number: store.random_u64()?, cluster: NO_CLUSTER_ID, epoch, after })
 }
 
@@ -227,11 +231,13 @@ pub async fn bump_epoch<S: LogStore>(store: &S, to: Option<u64>) -> Result<u64, 
     let stored = store.read_generation(&connection, &KnownState::default()).await;
     let stored = stored.map_err(read_error)?;
     let previous = stored.decode_generation();
+
     let epoch = next_epoch(previous.and_then(|generation| generation.epoch), to)?;
     let generation = successor(store, previous, Some(epoch))?;
+
     if !begin(store, &connection, stored.generation, generation, true).await? {
         return Err(EpochError::Raced);
     }
-    store.replicate(&connection).await.map_err(|it| it.after_write(S::NAME))?;
+    store.replicate(&connection).await.map_err(|failure| failure.after_write(S::NAME))?;
     Ok(epoch)
 }

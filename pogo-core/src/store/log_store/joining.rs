@@ -84,17 +84,21 @@ pub async fn join<S: SessionRequests>(
 ) -> Result<Session, MembershipError> {
     // Do not start a generation or take a name on an isolated primary.
     store.replicate(&connection).await.map_err(read_error)?;
+
     let memory = retained.of(join);
     let entered = generation::enter(&store, &connection, &memory, join.clock.now().wall).await?;
+
     let attempt = Attempt { store, join, memory, connection: Arc::new(connection), entered };
     let registration = attempt.register(progress).await?;
     let me = &registration.info.id;
+
     // Reading the snapshot may take longer than the lease TTL.
     let snapshot = tokio::select! {
         biased;
         error = attempt.keep_renewing(&registration) => Err(error),
         snapshot = attempt.snapshot(me, progress) => snapshot,
     };
+
     match snapshot {
         Ok(snapshot) => Ok(attempt.into_session(registration, snapshot)),
         Err(error) => {
@@ -131,15 +135,18 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let Join { boot, clock, metadata, .. } = self.join;
         loop {
             let (name, last) = self.choose_name(progress).await?;
+
             let known = lock(&self.memory).known.incarnation;
             let incarnation = known.max(last.unwrap_or_default()).at_start(clock.now().wall);
             let id = MemberId { name, incarnation, boot: *boot };
             let metadata = Arc::new(metadata.clone());
             let info = MemberInfo { id, status: MemberStatus::Joining, metadata };
+
             let link = ConnectionId { boot: *boot, incarnation, number: 1 };
             let renewed = LastRenewal::new(clock.now().mono);
             let caller = Caller { generation: self.entered.life.value(), member: &info.id, link };
             let value = encode(&Presence::Here(info.clone()));
+
             let result = self.store.register(&self.connection, &caller, value).await;
             match result {
                 Ok(entry) => return Ok(Registration { info, link, renewed, entry }),
@@ -164,15 +171,19 @@ impl<S: SessionRequests> Attempt<'_, S> {
             let name = choice.nth(number)?;
             let found = self.look_up(&name, NameAction::Read).await?;
             let Some(holder) = found.holder else { return Ok((name, found.last)) };
+
+            // The holder is an earlier session of this process, so there is no need to wait for its lease.
             if holder.id.boot == self.join.boot {
                 let found = self.look_up(&name, NameAction::Evict(&holder.id)).await?;
                 return Ok((name, found.last));
             }
+
             if matches!(choice, NameChoice::Exactly(_)) {
                 let expiry = self.wait_for_expiry(&name, holder);
                 let last = progress.wait_for_lease(&name, expiry).await?;
                 return Ok((name, last));
             }
+
             number += 1;
         }
     }
@@ -188,6 +199,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
         loop {
             let found = self.look_up(name, NameAction::Wait).await?;
             let Some(holder) = found.holder else { return Ok(found.last) };
+
             if holder.lease != seen {
                 renewals += 1;
                 seen = holder.lease;
@@ -195,6 +207,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
             if renewals == RENEWALS_TO_PROVE_ALIVE {
                 return Err(MembershipError::NameTaken { name: name.clone() });
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -214,8 +227,10 @@ impl<S: SessionRequests> Attempt<'_, S> {
     ) -> Result<Snapshot, MembershipError> {
         let reader =
             open_checked_reader(&self.store, &self.connection).await.map_err(read_error)?;
+
         // The first lease counts only once the replicas have the registration.
         self.store.replicate(&self.connection).await.map_err(read_error)?;
+
         let snapshot = Snapshot::read(S::NAME, &reader, me, progress).await.map_err(read_error)?;
         if snapshot.generation != self.entered.life.value() {
             return Err(unavailable(S::NAME, GENERATION_CHANGED));
@@ -227,9 +242,11 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let Registration { info, link, renewed, .. } = registration;
         let caller =
             Caller { generation: self.entered.life.value(), member: &info.id, link: *link };
+
         loop {
             sleep(self.store.ttl() / 4).await;
             let sent = self.join.clock.now().mono;
+
             let renewal = async {
                 self.store.renew(&self.connection, &caller, None).await?;
                 self.store.replicate(&self.connection).await
@@ -245,6 +262,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let own = Some((me.name.as_str().as_bytes().to_vec(), joined));
         let witnesses = Witnesses { own, seen: snapshot.newest.clone() };
         let revision = joined.max(snapshot.entry);
+
         let mut memory = lock(&self.memory);
         memory.known.record_join(&self.entered, me.incarnation, revision, witnesses);
         memory.label.clone_from(&snapshot.label);
@@ -258,10 +276,12 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let Registration { info, link, renewed, entry } = registration;
         let me = info.id.clone();
         self.remember(&me, entry, &snapshot);
+
         let (events, receiver) = channel();
         if self.store.tracks_size() {
             events.value_sizes().track_total();
         }
+
         let shared = Arc::new(Shared {
             store: self.store,
             me: me.clone(),
@@ -282,9 +302,11 @@ impl<S: SessionRequests> Attempt<'_, S> {
             hold_counter: AtomicU64::new(0),
             hold_deadline: HoldDeadline::default(),
         });
+
         let mut feed = Feed::new(Arc::clone(&shared));
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, self.connection, link);
+
         let handle = Arc::new(Handle {
             shared: Arc::clone(&shared),
             status: Mutex::new(Some(info.status)),
@@ -292,6 +314,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
             owned_log: tokio::sync::Mutex::default(),
             _task: AbortOnDropHandle::new(tokio::spawn(task)),
         });
+
         Session {
             me,
             presence: Arc::<Handle<S>>::clone(&handle),

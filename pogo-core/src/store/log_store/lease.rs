@@ -32,6 +32,7 @@ async fn heartbeat<S: LogStore>(
     let read_up_to = shared.dumps.lowest(emitted);
     let heartbeat = shared.store.renew(connection, &shared.caller(link), Some(read_up_to)).await?;
     replication.await?;
+
     let sent =
         if is_mutated("lease counts from the reply") { shared.clock.now().mono } else { sent };
     shared.renewed.acknowledge(sent);
@@ -61,18 +62,21 @@ pub(super) async fn keep_alive<S: SessionRequests>(
             Ok(heartbeat) => heartbeat,
             Err(failure) => return failure,
         };
+
         if shared.is_full()
             && !is_mutated("full Redis is full for ever")
             && S::has_space(shared, connection).await
         {
             shared.set_has_space();
         }
+
         let now = Instant::now();
         if due <= now {
             // Skip renewals that were missed while the process was paused.
             due = (due + renewal_interval(shared.store.ttl())).max(now);
         }
         let next = heartbeat.repeat_after.map_or(due, |delay| due.min(now + delay));
+
         tokio::select! {
             biased;
             () = sleep_until(next) => {}
@@ -89,6 +93,7 @@ pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> Infall
     loop {
         shared.renewed.overdue(&*shared.clock, ttl).await;
         shared.log(Level::DEBUG, "lease renewal is overdue; trying a fallback connection");
+
         let is_renewed = match shared.store.connect(None, 0).await {
             // The server may have changed. A renewal there would extend claims that it has lost.
             Ok(connection) => {
@@ -98,6 +103,7 @@ pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> Infall
             }
             Err(_) => false,
         };
+
         if !is_renewed {
             sleep(fallback_delay(ttl)).await;
         }

@@ -50,9 +50,11 @@ impl<S: SessionRequests> membership::Presence for Handle<S> {
             return Ok(());
         }
         check_size(batch.iter().filter_map(|update| update.value.as_ref()))?;
+
         let mut log = self.owned_log.lock().await;
         let parts = log.append(batch);
         confirmed(&self.shared, Box::pin(self.write_segments(&mut log, parts, None))).await?;
+
         if let Some((first, all)) = log.repeat() {
             self.write_segments(&mut log, all, Some(first)).await?;
             log.repeated(first);

@@ -54,18 +54,21 @@ async fn maintain<S: SessionRequests>(
             // The feed comes last, because it can use up the budget of the task.
             Err(disconnect) = feed.follow(&connection) => disconnect,
         };
+
         connection = loop {
             shared.link.set_down(&disconnect);
             let Disconnect::Broken(error) = &disconnect else {
                 shared.log(Level::DEBUG, "the session has ended");
                 return shared.emit(Event::Evicted);
             };
+
             let reason = error.to_string();
             outage.tell(&reason);
             if outage.should_log(&reason, !error.is_retryable()) {
                 let message = "the store is unavailable; retrying";
                 S::log(LogLine { level: Level::WARN, member, message, reason: Some(&reason) });
             }
+
             sleep(outage.pause(shared.store.random_u64().unwrap_or_default())).await;
             link.number += 1;
             match reopen(shared, &connection, outage.tries(), link).await {
@@ -73,6 +76,7 @@ async fn maintain<S: SessionRequests>(
                 Err(again) => disconnect = again,
             }
         };
+
         shared.link.set_up(Arc::clone(&connection), link);
         shared.log(Level::INFO, "the store is available again");
         outage.end();
@@ -90,6 +94,7 @@ async fn reopen<S: SessionRequests>(
 ) -> Result<S::Connection, Disconnect> {
     let connection = shared.store.connect(Some(failed), tries).await.map_err(Disconnect::Broken)?;
     shared.reconnects.fetch_add(1, Ordering::SeqCst);
+
     if !is_intact(shared, &connection).await.map_err(StoreError::disconnect_reason)? {
         let message = if shared.has_hold_lapsed() {
             "this member has lost contact for longer than `failover` allows, and the server may have changed: joining again"
@@ -99,6 +104,7 @@ async fn reopen<S: SessionRequests>(
         shared.log(Level::WARN, message);
         return Err(Disconnect::Ended);
     }
+
     S::resume(shared, &connection, link).await.map_err(StoreError::disconnect_reason)?;
     Ok(connection)
 }

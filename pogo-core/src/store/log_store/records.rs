@@ -59,18 +59,20 @@ impl<S: SessionRequests> Handle<S> {
     /// cannot block a stop. Returns `None` if nothing was written.
     async fn put_removals(&self, batch: &[Put]) -> Option<Vec<PutOutcome>> {
         let removals: Vec<Put> =
-            batch.iter().filter(|it| is_removal(&it.record)).cloned().collect();
+            batch.iter().filter(|put| is_removal(&put.record)).cloned().collect();
         if removals.is_empty() {
             return None;
         }
-        let mut outcomes = match put(&*self.shared, &removals).await {
+
+        let outcomes = match put(&*self.shared, &removals).await {
             Ok(outcomes) => outcomes,
             Err(MembershipError::Ambiguous { .. }) => Vec::new(),
             Err(_) => return None,
-        }
-        .into_iter();
+        };
+
+        let mut outcomes = outcomes.into_iter();
         let known =
-            batch.iter().map(|it| if is_removal(&it.record) { outcomes.next() } else { None });
+            batch.iter().map(|put| if is_removal(&put.record) { outcomes.next() } else { None });
         Some(known.map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
     }
 
@@ -93,7 +95,7 @@ impl<S: SessionRequests> Handle<S> {
             }
 
             limit.measure(BatchSize::items(unchanged.len()), S::delete(shared, &unchanged)).await?;
-            remaining.extend(shared.read(keys).await?.into_iter().map(|it| it.record));
+            remaining.extend(shared.read(keys).await?.into_iter().map(|stored| stored.record));
         }
         Ok(remaining)
     }
@@ -103,6 +105,7 @@ impl<S: SessionRequests> Handle<S> {
 impl<S: SessionRequests> SharedRecords for Handle<S> {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
         check_size(batch.iter().filter_map(|put| put.record.value.as_ref()))?;
+
         let write = async {
             match put(&*self.shared, &batch).await {
                 Err(error) if self.shared.is_full() => self.put_removals(&batch).await.ok_or(error),
@@ -120,7 +123,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
 
     async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
         let batches: Vec<_> =
-            keys.chunks(MAX_RECORDS.items).map(|it| S::stamps(&self.shared, it)).collect();
+            keys.chunks(MAX_RECORDS.items).map(|chunk| S::stamps(&self.shared, chunk)).collect();
         let stamps = try_join_all(batches).await?.concat();
         S::check_read(&self.shared)?;
         Ok(stamps)

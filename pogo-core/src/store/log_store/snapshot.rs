@@ -66,6 +66,7 @@ impl Attempt<'_> {
     async fn read_members(&mut self) -> Result<(), StoreError> {
         let (entry, registrations) = self.reader.members().await?;
         self.snapshot.entry = entry;
+
         for registration in registrations {
             let Some(info) = registered(&registration) else { continue };
             if info.id != *self.me {
@@ -73,6 +74,7 @@ impl Attempt<'_> {
                     self.snapshot.records.add_segment(&info.id.name, segment);
                 }
             }
+
             self.progress.note();
             self.snapshot.members.insert(info.id.name.clone(), info);
         }
@@ -89,15 +91,18 @@ impl Attempt<'_> {
                 page => page?,
             };
             self.progress.note();
+
             size.adapt(page.records.len(), page.bytes);
             for (key, revision, record) in page.records {
                 self.snapshot.insert(key, revision, record);
             }
+
             cursor = page.next;
             if cursor.is_none() {
                 // Later entries are left to the feed. With steady writes, the log never ends.
                 return self.replay(page.newest).await;
             }
+
             if page.newest - self.snapshot.entry > MAX_LAG && !self.replay(page.newest).await? {
                 return Ok(false);
             }
@@ -131,11 +136,13 @@ impl Attempt<'_> {
                 }
                 read => read?,
             };
+
             if read.is_empty() || !is_consecutive(&read, self.snapshot.entry) {
                 return Ok(false);
             }
+
             self.progress.note();
-            self.entries.adapt(read.len(), read.iter().map(|it| it.bytes).sum());
+            self.entries.adapt(read.len(), read.iter().map(|entry| entry.bytes).sum());
             for entry in read {
                 self.snapshot.apply(entry, self.me);
             }
@@ -156,10 +163,12 @@ impl Snapshot {
             let entries = PageSize::up_to(MAX_ENTRIES);
             let mut attempt = Attempt { reader, me, progress, entries, snapshot: Self::default() };
             attempt.read_members().await?;
+
             if attempt.read_shared().await? && attempt.read_label().await? {
                 return Ok(Self { generation: reader.generation().await?, ..attempt.snapshot });
             }
         }
+
         let reason =
             "cannot complete a snapshot: the change log is trimmed faster than it can be read";
         Err(StoreError::new(backend, ErrorKind::Refused, reason))
@@ -180,6 +189,7 @@ impl Snapshot {
     fn apply(&mut self, entry: Entry, me: &MemberId) {
         self.entry = entry.number;
         self.label = Some(entry.label);
+
         for change in entry.changes {
             match change {
                 Change::Up(info) => {
@@ -211,6 +221,7 @@ impl Snapshot {
     /// Takes the events to emit between `Reset` and `Synced`.
     pub(super) fn events(&mut self) -> Vec<Event> {
         let members = self.members.values().cloned().map(Event::MemberUp);
-        members.chain(self.records.take_events(self.members.values().map(|it| &it.id))).collect()
+        let ids = self.members.values().map(|info| &info.id);
+        members.chain(self.records.take_events(ids)).collect()
     }
 }
