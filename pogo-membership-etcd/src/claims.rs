@@ -44,6 +44,7 @@ impl Claims for EtcdClaims {
         if self.shared.config.credentials.is_some() || self.shared.config.tls.is_some() {
             return self.acquire_paced(keys).await;
         }
+
         let mut outcomes = Vec::with_capacity(keys.len());
         for keys in keys.chunks(MAX_BATCH) {
             outcomes.extend(self.acquire_some(keys).await?);
@@ -64,8 +65,10 @@ impl Claims for EtcdClaims {
                 let delete = TxnOp::delete(key, None);
                 TxnOp::txn(Txn::new().when([is_mine]).and_then([delete]))
             };
+
             let releases = keys.iter().map(release).collect();
             self.shared.free(releases).await?;
+
             let fewer = |held: usize| Some(held.saturating_sub(keys.len()));
             let _before = self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer);
         }
@@ -84,19 +87,19 @@ impl EtcdClaims {
         while !keys.is_empty() {
             let mut size = self.batch_size.lock().await;
             let (batch, rest) = keys.split_at(keys.len().min(*size));
+
             let sent = Instant::now();
             let result = self.acquire_some(batch).await;
-            let acquired = result
-                .iter()
-                .flatten()
-                .filter(|it| matches!(it, ClaimOutcome::Held { .. }))
-                .count();
+
+            let is_held = |outcome: &&ClaimOutcome| matches!(outcome, ClaimOutcome::Held { .. });
+            let acquired = result.iter().flatten().filter(is_held).count();
             let held = self.held.fetch_add(acquired, Ordering::Relaxed) + acquired;
             let next =
                 next_size(batch.len(), sent.elapsed(), held, self.shared.config.request_timeout());
             // A quick failure does not show that the server is fast.
             *size = if result.is_ok() { next } else { next.min(*size) };
             drop(size);
+
             outcomes.extend(result?);
             keys = rest;
         }
@@ -106,11 +109,13 @@ impl EtcdClaims {
     async fn acquire_some(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         let shared = &self.shared;
         shared.entered.require_epoch(NAME)?;
+
         if shared.early_expiry.delays_claims(shared.clock.now().mono) {
             return Err(unavailable(
                 "claims are delayed for one lease period because a member's lease may have expired early",
             ));
         }
+
         let owner = encode(&shared.me);
         let acquire = |key: &Key| {
             let key = shared.keys.claim(key);
@@ -122,17 +127,20 @@ impl EtcdClaims {
                 .or_else([TxnOp::get(key, None)]);
             TxnOp::txn(txn)
         };
+
         let same_generation =
             Compare::value(shared.keys.epoch(), CompareOp::Equal, shared.entered.life.value());
         let has_settled = Compare::create_revision(shared.keys.settling(), CompareOp::Equal, 0);
         let changed = shared
             .change(vec![same_generation, has_settled], keys.iter().map(acquire).collect(), 0)
             .await?;
+
         let Changed::Done { revision, responses } = changed else {
             return Err(unavailable(
                 "claims are delayed for one lease period because the store has lost data",
             ));
         };
+
         keys.iter()
             .zip(responses)
             .map(|(key, response)| self.outcome(key, revision, response))
@@ -148,13 +156,16 @@ impl EtcdClaims {
         let unexpected = || unavailable("unexpected response from etcd");
         let token = |revision: i64| self.shared.entered.token(revision).ok_or_else(unexpected);
         let TxnOpResponse::Txn(response) = response else { return Err(unexpected()) };
+
         if response.succeeded() {
             return Ok(ClaimOutcome::Held { token: token(revision)? });
         }
+
         let responses = response.op_responses();
         let Some(TxnOpResponse::Get(stored)) = responses.first() else { return Err(unexpected()) };
         let kv = stored.kvs().first().ok_or_else(unexpected)?;
         let token = token(kv.create_revision())?;
+
         if kv.lease() == self.shared.lease {
             return Ok(ClaimOutcome::Held { token });
         }

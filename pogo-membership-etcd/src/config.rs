@@ -79,10 +79,11 @@ impl EtcdConfig {
         endpoints: impl IntoIterator<Item = E>,
     ) -> Result<Self, EtcdConfigError> {
         let endpoints: Vec<String> =
-            endpoints.into_iter().map(|it| endpoint(it.as_ref())).collect::<Result<_, _>>()?;
+            endpoints.into_iter().map(|text| endpoint(text.as_ref())).collect::<Result<_, _>>()?;
         if endpoints.is_empty() {
             return Err(EtcdConfigError::NoEndpoint);
         }
+
         Ok(Self {
             endpoints,
             ttl: DEFAULT_TTL,
@@ -202,6 +203,7 @@ pub(crate) fn options(tls: &Tls) -> TlsOptions {
     if let Some((cert, key)) = &tls.identity {
         options = options.identity(Identity::from_pem(cert, key));
     }
+
     match &tls.domain {
         Some(domain) => options.domain_name(domain),
         None => options,

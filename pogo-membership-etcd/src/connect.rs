@@ -65,6 +65,7 @@ impl Connection {
         let count = config.endpoints.len();
         let mut failed = None;
         let endpoints = config.endpoints.iter().enumerate().cycle().skip(from % count);
+
         for (index, endpoint) in endpoints.take(count) {
             let opened = Box::pin(Self::open_one(config, index, key, Purpose::Session)).await;
             match config.tls_advice.add_to(opened, tls_advice) {
@@ -77,6 +78,7 @@ impl Connection {
                 }
             }
         }
+
         Err(failed.unwrap_or_else(|| unavailable("no endpoint")))
     }
 
@@ -101,6 +103,7 @@ impl Connection {
         let options = options(config, purpose).await;
         let user = config.credentials.as_ref().map(|login| login.last().0);
         let url = format!("{}://{endpoint}", if config.tls.is_some() { "https" } else { "http" });
+
         let at = |failure: Failure| {
             let error = failure.into_error(Intent::Read, 0);
             if let MembershipError::Unavailable { reason, .. } = error {
@@ -108,10 +111,12 @@ impl Connection {
             }
             error
         };
+
         let connect = Box::pin(connect(url, options, user.clone()));
         // Allow for two round trips: the handshake and a request.
         let within = request_timeout * 2;
         let late = |_elapsed| at(Failure::TimedOut(within));
+
         let mut login = None;
         let client = if user.is_some() {
             let client =
@@ -125,20 +130,24 @@ impl Connection {
             connect.await
         };
         let client = client.map_err(at)?;
+
         // A fast login is cheap to repeat, and the next attempt is safer on a new connection.
-        if let Some(login) = login.as_ref().filter(|it| it.age() < request_timeout) {
+        if let Some(login) = login.as_ref().filter(|login| login.age() < request_timeout) {
             config.logins.remove(login);
         }
+
         let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         let checked = timeout(within, Box::pin(inspect(&client, key))).await.map_err(late)?;
         if let Some(login) = login.as_ref().filter(|_| checked.is_err()) {
             config.logins.remove(login);
         }
+
         let Inspection { response, may_skip, is_proxy } =
             checked.map_err(|error| at(Failure::of(&error, user.as_deref())))?;
         if is_proxy {
             return Err(misconfigured(format!("{endpoint} {UNSUPPORTED_ENDPOINT}")));
         }
+
         let term = term(response.header());
         Ok((Self { client, kv, index, term, may_skip, user, request_timeout }, response))
     }
@@ -185,8 +194,10 @@ impl Connection {
         let never = Compare::version(first.clone(), CompareOp::Less, 0);
         let reads: Vec<TxnOp> = keys.into_iter().map(|key| TxnOp::get(key, None)).collect();
         let txn = Txn::new().when([never]).and_then([TxnOp::delete(first, None)]).or_else(reads);
+
         let mut kv = self.kv.clone();
         let response = self.with_timeout(kv.txn(txn)).await?;
+
         Ok(ConsensusRead {
             cluster: response.header().map_or(0, ResponseHeader::cluster_id),
             revision: revision(response.header()),
@@ -201,6 +212,7 @@ async fn options(config: &EtcdConfig, purpose: Purpose) -> ConnectOptions {
         .with_connect_timeout(config.request_timeout())
         .with_require_leader(true)
         .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));
+
     if purpose != Purpose::Session {
         options = options
             .with_keep_alive(PING_AFTER, config.request_timeout())
@@ -209,6 +221,7 @@ async fn options(config: &EtcdConfig, purpose: Purpose) -> ConnectOptions {
         // Pings distinguish a slow login from a dead connection.
         options = options.with_keep_alive(PING_AFTER, PING_AFTER).with_keep_alive_while_idle(false);
     }
+
     if let Some(login) = &config.credentials {
         let (user, password) = login.reload().await;
         options = options.with_user(user, password);
@@ -240,10 +253,12 @@ struct Inspection {
 async fn inspect(client: &Client, key: &str) -> Result<Inspection, etcd_client::Error> {
     // The client connects lazily. A linearizable read also checks that there is a leader.
     let response = client.kv_client().get(key, None).await?;
+
     // Since 3.5.28, a server may deny the status request to unprivileged users.
     let mut maintenance = client.maintenance_client();
     let (status, is_proxy) =
         tokio::join!(maintenance.status(), Box::pin(is_grpc_proxy(client, key)));
+
     let may_skip = status.is_ok_and(|status| may_skip(status.version()));
     Ok(Inspection { response, may_skip, is_proxy: is_proxy? })
 }
@@ -267,7 +282,9 @@ async fn is_grpc_proxy(client: &Client, key: &str) -> Result<bool, etcd_client::
     const ID: i64 = 1;
     let options = WatchOptions::new().with_watch_id(ID);
     let mut stream = client.watch_client().watch(key, Some(options)).await?;
-    Ok(stream.message().await?.is_some_and(|it| !it.canceled() && it.watch_id() != ID))
+
+    let first = stream.message().await?;
+    Ok(first.is_some_and(|response| !response.canceled() && response.watch_id() != ID))
 }
 
 /// Returns whether a server of this version may silently drop watch events.
@@ -276,7 +293,8 @@ fn may_skip(version: &str) -> bool {
     let mut part = || parts.next().and_then(|part| part.parse::<u32>().ok());
     let (Some(major), Some(minor), Some(patch)) = (part(), part(), part()) else { return false };
     let version = (major, minor, patch);
-    let same = FIRST_FIXED_VERSIONS.iter().find(|it| (it.0, it.1) == (major, minor));
+
+    let same = FIRST_FIXED_VERSIONS.iter().find(|fixed| (fixed.0, fixed.1) == (major, minor));
     same.map_or(version < FIRST_FIXED_VERSIONS[0], |least| version < *least)
 }
 

@@ -40,10 +40,12 @@ pub(crate) async fn page(
             ranges: ranges(&shared.keys),
         },
         Some(cursor) => {
-            let position = cursor.position::<Position>().filter(|it| it.lease == shared.lease);
+            let position =
+                cursor.position::<Position>().filter(|position| position.lease == shared.lease);
             position.cloned().ok_or_else(|| unavailable("this member rejoined during the read"))?
         }
     };
+
     let mut records = Vec::new();
     if let Some(range) = position.ranges.last_mut() {
         let take = |kv: &KeyValue| {
@@ -52,6 +54,7 @@ pub(crate) async fn page(
             }
             kv.key().len() + kv.value().len()
         };
+
         let admitted = shared.admit(PAGE_BYTES).await?;
         let connection = &admitted.connection;
         let pages = Pages { connection, revision: position.revision, progress: None };
@@ -59,7 +62,8 @@ pub(crate) async fn page(
         let read = pages.read_page(range, &GetOptions::new(), take).await;
         read.map_err(|failure| failure.into_error(Intent::Read, 0))?;
     }
-    position.ranges.retain(|it| !it.is_empty());
+
+    position.ranges.retain(|range| !range.is_empty());
     let next = (!position.ranges.is_empty()).then(|| DumpCursor::new(position));
     Ok(DumpPage::new(records, next))
 }

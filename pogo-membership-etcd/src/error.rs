@@ -69,8 +69,10 @@ impl Failure {
         const FAILED_PRECONDITION: i32 = 9;
         const OUT_OF_RANGE: i32 = 11;
         const UNAUTHENTICATED: i32 = 16;
+
         let mentions = |part: &str| message.contains(part);
         let who = user.map_or_else(|| "this member".to_owned(), |user| format!("user {user:?}"));
+
         if mentions("requested lease not found") {
             return Self::LeaseGone;
         }
@@ -87,6 +89,7 @@ impl Failure {
         if code == UNAUTHENTICATED || mentions("invalid auth token") {
             return Self::AuthExpired(format!("the login of {who} has expired ({message})"));
         }
+
         // Some versions report a denied maintenance request with a generic status code.
         let code = if message == "auth: permission denied" { PERMISSION_DENIED } else { code };
         match code {
@@ -155,6 +158,7 @@ fn error_chain(error: &Error) -> String {
     } else if let Error::TransportError(error) = error {
         cause = error.source();
     }
+
     while let Some(error) = cause {
         let more = error.to_string();
         if !text.contains(&more) {

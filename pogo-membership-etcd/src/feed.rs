@@ -105,6 +105,7 @@ impl Feed {
             records,
             ..
         } = snapshot;
+
         self.position = Position::after(revision);
         self.members = members;
         self.leases = leases;
@@ -112,6 +113,7 @@ impl Feed {
         self.reports = records.reports;
         self.mirroring = mirroring;
         self.older = older;
+
         self.emit(Event::Reset { rolled_back });
         for event in events {
             self.emit(event);
@@ -140,6 +142,7 @@ impl Feed {
                 Ok(connection) => connection,
                 Err(error) => return Disconnect::Broken(error),
             };
+
         let mut overtaken = 0;
         let mut logins = 0;
         loop {
@@ -168,6 +171,7 @@ impl Feed {
                     Err(failure) => return disconnect_reason(failure),
                 }
             }
+
             match self.watch(shared, connection).await {
                 Ended::Compacted => {
                     self.emitted = 0;
@@ -196,6 +200,7 @@ impl Feed {
     async fn watch(&mut self, shared: &Shared, connection: &Connection) -> Ended {
         let mut client =
             connection.client.watch_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
+
         // Repeat the last revision, because it may have been fragmented and only partly received.
         let start = self.emitted;
         let is_wide = self.needs_wide_watch();
@@ -207,6 +212,7 @@ impl Feed {
         };
         let scope = options().with_range(end).with_fragment().with_watch_id(SCOPE_WATCH);
         let life = options().with_watch_id(GENERATION_WATCH);
+
         let opened = connection.with_timeout(client.watch(shared.keys.scope(), Some(scope))).await;
         let mut stream = match opened {
             Ok(stream) => stream,
@@ -215,6 +221,7 @@ impl Feed {
         if let Err(error) = stream.watch(shared.keys.epoch(), Some(life)).await {
             return disconnect_reason(connection.failure(&error)).into();
         }
+
         loop {
             self.sender.has_room().await;
             let response = match stream.message().await {
@@ -222,6 +229,7 @@ impl Feed {
                 Ok(None) => return broken("the server ended the watch"),
                 Err(error) => return disconnect_reason(connection.failure(&error)).into(),
             };
+
             self.learn_term(connection, term(response.header()));
             let next = self.emitted + 1;
             let taken = self.take(shared, &response, start, is_wide);
@@ -230,6 +238,7 @@ impl Feed {
             {
                 return ended;
             }
+
             // A gap in revisions may just be writes outside the scope, so check for a compaction.
             if connection.may_skip
                 && response.watch_id() == SCOPE_WATCH
@@ -238,6 +247,7 @@ impl Feed {
             {
                 return Ended::Compacted;
             }
+
             if taken.is_err() || (is_wide && !self.needs_wide_watch()) {
                 return Ended::Resized;
             }
@@ -259,6 +269,7 @@ impl Feed {
         if response.compact_revision() > 0 {
             return Err(Ended::Compacted);
         }
+
         let reason = response.cancel_reason();
         if response.canceled() {
             let disconnect = Disconnect::Broken(if reason.contains("permission denied") {
@@ -272,6 +283,7 @@ impl Feed {
                 disconnect.into()
             });
         }
+
         let newest = revision(response.header());
         if response.created() {
             // A lagging server would stay silent for a long time, and one restored from a backup
@@ -284,6 +296,7 @@ impl Feed {
             }
             return Ok(());
         }
+
         if response.watch_id() == GENERATION_WATCH {
             let is_another = |change: &Change| {
                 change.event_type() == EventType::Delete
@@ -292,9 +305,10 @@ impl Feed {
             let is_over = response.events().iter().any(is_another);
             return if is_over { Err(Disconnect::Ended.into()) } else { Ok(()) };
         }
+
         let mut shared_records = Vec::new();
         for change in response.events() {
-            if let Some(kv) = change.kv().filter(|it| self.lacks_mirrors(shared, change, it)) {
+            if let Some(kv) = change.kv().filter(|kv| self.lacks_mirrors(shared, change, kv)) {
                 self.wide_until = self.wide_until.max(kv.mod_revision());
                 if !is_wide {
                     self.flush(&mut shared_records);
@@ -304,6 +318,7 @@ impl Feed {
             }
             self.apply(shared, change, is_wide, &mut shared_records)?;
         }
+
         self.flush(&mut shared_records);
         shared.note_seen(newest);
         let last = response.events().last().and_then(Change::kv).map(KeyValue::mod_revision);
@@ -330,10 +345,10 @@ impl Feed {
     ) -> Result<(), Disconnect> {
         let Some(kv) = change.kv() else { return Ok(()) };
         let parsed = shared.keys.parse(kv.key());
-        let Some(parsed) = parsed.filter(|it| !(is_wide && matches!(it, ParsedKey::Mirror(_))))
-        else {
-            return Ok(());
-        };
+        // A wide watch receives the records themselves, so it skips their mirrors.
+        let is_redundant = |parsed: &ParsedKey| is_wide && matches!(parsed, ParsedKey::Mirror(_));
+        let Some(parsed) = parsed.filter(|parsed| !is_redundant(parsed)) else { return Ok(()) };
+
         if !self.position.advance(kv.mod_revision(), changed_key(shared, &parsed, kv)) {
             return Ok(());
         }
@@ -346,11 +361,14 @@ impl Feed {
             } else {
                 decode(kv.key(), kv.value()).map(FeedRecord::Whole)
             };
-            records.extend(record.map(|it| (key.clone(), it)));
+            records.extend(record.map(|record| (key.clone(), record)));
             return Ok(());
         }
+
         self.track_mirroring(&parsed, kv, is_put);
+        // The pending records precede this change, so their events must come first.
         self.flush(records);
+
         match parsed {
             ParsedKey::Member(name) if is_put => {
                 if let Some(presence) = decode::<Presence>(kv.key(), kv.value()) {
@@ -440,9 +458,11 @@ impl Feed {
     ) -> Result<(), Disconnect> {
         let Some(id) = self.members.remove(name) else { return Ok(()) };
         self.reports.forget(name);
+
         if id == shared.me {
             return Err(Disconnect::Ended);
         }
+
         if why == DownReason::Failed {
             self.note_end(shared, &id);
         }

@@ -51,15 +51,19 @@ impl StoreState {
             [keys.epoch(), keys.collected()].map(String::into_bytes).into_iter().chain(wanted);
         let ConsensusRead { cluster, revision, found } =
             connection.get_via_consensus(wanted).await?;
+
         let mut found = found.into_iter();
         let current = found.next().flatten().as_ref().and_then(read);
-        let collected = found.next().flatten().map_or(0, |it| it.mod_revision());
+        let collected = found.next().flatten().map_or(0, |kv| kv.mod_revision());
+
+        // A witness is lacking if its key has an older revision, or is missing without an explanation.
         let lacks = witnesses.iter().zip(found).any(|((key, at), stored)| match stored {
             Some(stored) => stored.mod_revision() < *at,
             // A later garbage collection explains a missing shared record.
             None => keys.parse(key).is_none() || collected < *at,
         });
         let lacks = lacks && !pogo_core::mutant::is_mutated("raised revision hides a loss");
+
         let is_other = memory.life.is_some_and(|(_, id)| id != cluster);
         Ok(Self { current, cluster, is_older: is_other || revision < memory.revision || lacks })
     }
@@ -92,10 +96,12 @@ pub(crate) async fn enter(
 ) -> Result<JoinedGeneration, MembershipError> {
     let first = config.is_new_store.then(|| first_epoch(now));
     let mut rolled_back = false;
+
     loop {
         let state = StoreState::at(connection, keys, memory).await.map_err(read_error)?;
         let StoreState { current: stored, cluster, is_older } = state;
         let current = stored.map(|(life, _)| life);
+
         rolled_back |= memory.has_lost(current, is_older);
         if rolled_back {
             history.check_rejoin(read_seal(connection, keys).await?.as_ref())?;
@@ -104,6 +110,7 @@ pub(crate) async fn enter(
         let Some(next) = memory.next(current, is_older, first) else {
             return Ok(JoinedGeneration::new(current, cluster, rolled_back));
         };
+
         let after = memory.life.map(|(known, _)| known.number);
         let life = StoreGeneration { number: random_u64(NAME)?, cluster, epoch: next.epoch, after };
         let former = if next.settles { leases(connection, keys).await? } else { BTreeSet::new() };
@@ -135,6 +142,7 @@ pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), Me
     let Some(next) = entered.raised(at_least, random_u64(NAME)?, shared.clock.now().wall) else {
         return Ok(());
     };
+
     let (connection, _) = shared.link.connection()?;
     let stored = shared.get(keys.epoch(), None).await?;
     if let Some((life, at)) = stored.kvs().first().and_then(read)
@@ -158,31 +166,35 @@ async fn begin(
         Some(at) => Compare::mod_revision(keys.epoch(), CompareOp::Equal, at),
         None => Compare::create_revision(keys.epoch(), CompareOp::Equal, 0),
     };
+
     let mut writes = vec![TxnOp::put(keys.epoch(), life.value(), None)];
     if settles {
         let ttl = i64::try_from(config.ttl.as_secs()).unwrap_or(i64::MAX);
         let mut client = connection.client.lease_client();
         let lease = connection.with_timeout(client.grant(ttl, None)).await;
-        let lease = lease.map_err(|it| it.into_error(Intent::Write, 0))?.id();
+        let lease = lease.map_err(|failure| failure.into_error(Intent::Write, 0))?.id();
         let leased = PutOptions::new().with_lease(lease);
         writes.push(TxnOp::put(keys.settling(), "", Some(leased)));
     }
+
     let mut kv = connection.kv.clone();
     let txn = Txn::new().when([is_unchanged]).and_then(writes);
     let response = connection.with_timeout(kv.txn(txn)).await;
-    Ok(response.map_err(|it| it.into_error(Intent::Write, 0))?.succeeded())
+    Ok(response.map_err(|failure| failure.into_error(Intent::Write, 0))?.succeeded())
 }
 
 /// Returns the leases of the cluster's members, names and claim delay.
 async fn leases(connection: &Connection, keys: &Keys) -> Result<BTreeSet<i64>, MembershipError> {
     let options = GetOptions::new().with_prefix().with_keys_only();
     let response = connection.get(keys.cluster(), Some(options)).await.map_err(read_error)?;
+
     // etcd 3.7 omits the lease from a keys-only read (etcd issue 22209), so read these small keys again.
     let holders: Vec<_> =
-        response.kvs().iter().map(KeyValue::key).filter(|it| keys.identifies_lease(it)).collect();
+        response.kvs().iter().map(KeyValue::key).filter(|key| keys.identifies_lease(key)).collect();
+
     let mut leases = BTreeSet::new();
     for batch in holders.chunks(MAX_BATCH) {
-        let batch: Vec<_> = batch.iter().map(|it| it.to_vec()).collect();
+        let batch: Vec<_> = batch.iter().map(|key| key.to_vec()).collect();
         let read = connection.get_via_consensus(batch).await.map_err(read_error)?;
         leases.extend(read.found.iter().flatten().map(KeyValue::lease).filter(|lease| *lease != 0));
     }
@@ -224,10 +236,12 @@ impl Epoch {
         let (connection, response) = Connection::open(config, 0, &keys.epoch()).await?;
         let stored = response.kvs().first().and_then(read);
         let epoch = next_epoch(stored.and_then(|(life, _)| life.epoch), to)?;
+
         let id = response.header().map_or(0, ResponseHeader::cluster_id);
         let after = stored.map(|(life, _)| life.number);
         let life =
             StoreGeneration { number: random_u64(NAME)?, cluster: id, epoch: Some(epoch), after };
+
         let mod_revision = stored.map(|(_, at)| at);
         if begin(&connection, &keys, config, mod_revision, life, true).await? {
             Ok(epoch)

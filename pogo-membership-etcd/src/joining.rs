@@ -61,11 +61,13 @@ impl<'a> Attempt<'a> {
         let keys = Keys::new(&join.cluster, &join.scope);
         let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let (connection, _) = Connection::open(config, from, &keys.epoch()).await?;
+
         let mut known = lock(&remembered.memory).clone();
         let now = join.clock.now().wall;
         if lock(&remembered.last_contact).is_some_and(|at| may_have_expired(at, now)) {
             known.witnesses.own = None;
         }
+
         let history = lock(&remembered.history).clone();
         let entered = generation::enter(&connection, &keys, config, &known, &history, now).await?;
         let connection = Arc::new(connection);
@@ -94,6 +96,7 @@ impl<'a> Attempt<'a> {
         let is_other = |holder: &Holder| {
             holder.info.as_ref().is_some_and(|info| info.id.boot != self.join.boot)
         };
+
         let choice = &self.join.name;
         let mut number = 1;
         loop {
@@ -114,6 +117,7 @@ impl<'a> Attempt<'a> {
         let id = lease_id(self.connection.term, random_u64(NAME)?);
         let granting = client.grant(wanted, Some(LeaseGrantOptions::new().with_id(id)));
         let response = self.connection.with_timeout(granting).await.map_err(write_error)?;
+
         if response.ttl() > wanted {
             self.revoke(response.id()).await;
             let least = response.ttl();
@@ -149,8 +153,10 @@ impl<'a> Attempt<'a> {
             }
             other => other,
         };
+
         let info = self.info(name).await?;
         let mark = ConnectionId { boot: info.id.boot, incarnation: info.id.incarnation, number: 1 };
+
         let leased = || Some(PutOptions::new().with_lease(lease));
         let unchanged = match &stored {
             Some(left) => {
@@ -161,6 +167,7 @@ impl<'a> Attempt<'a> {
         let life = self.entered.life.value();
         let same_generation = Compare::value(self.keys.epoch(), CompareOp::Equal, life.clone());
         let incarnation = encode(&info.id.incarnation);
+
         let txn = Txn::new().when([unchanged, same_generation]).and_then([
             // Watchers must see this key before the registration.
             TxnOp::put(self.keys.mirroring(name), "", leased()),
@@ -169,17 +176,20 @@ impl<'a> Attempt<'a> {
             TxnOp::put(self.keys.last_incarnation(name), incarnation, None),
             TxnOp::delete(self.keys.successor(name), Some(DeleteOptions::new())),
         ]);
+
         let mut kv = self.connection.kv.clone();
         let response = self.connection.with_timeout(kv.txn(txn)).await.map_err(write_error)?;
         if !response.succeeded() {
             let epoch = self.connection.get(self.keys.epoch(), None).await.map_err(read_error)?;
             let stored = epoch.kvs().first().map(|kv| kv.value().to_vec());
+            // If the generation is unchanged, the other condition has failed: another process has taken the name.
             return if stored.as_ref() == Some(&life) {
                 Ok(None)
             } else {
                 Err(generation_changed())
             };
         }
+
         let joined = revision(response.header());
         // Reading the snapshot may take longer than the lease TTL.
         let read = Snapshot::read(&self.connection, &self.keys, &info.id, joined, Some(progress));
@@ -188,6 +198,7 @@ impl<'a> Attempt<'a> {
         if snapshot.life.as_ref() != Some(&life) {
             return Err(generation_changed());
         }
+
         self.remember(&info.id, joined, &snapshot);
         Ok(Some(self.session(info, mark, granted, snapshot)))
     }
@@ -204,6 +215,7 @@ impl<'a> Attempt<'a> {
         let mut kv = self.connection.kv.clone();
         let successor = kv.put(self.keys.successor(name), "", Some(leased));
         self.connection.with_timeout(successor).await.map_err(write_error)?;
+
         let is_own = holder.info.as_ref().is_some_and(|info| info.id.boot == self.join.boot);
         if is_own {
             self.revoke(holder.lease).await;
@@ -216,6 +228,7 @@ impl<'a> Attempt<'a> {
             }
             Err(MembershipError::NameTaken { name: name.clone() })
         };
+
         let vacancy = async {
             tokio::select! {
                 Err(error) = expiry => Err(error),
@@ -231,8 +244,8 @@ impl<'a> Attempt<'a> {
         name: &MemberName,
         lease: i64,
     ) -> Result<(), MembershipError> {
-        while holder(&self.connection, &self.keys, name).await?.is_some_and(|it| it.lease == lease)
-        {
+        let has_lease = |stored: Holder| stored.lease == lease;
+        while holder(&self.connection, &self.keys, name).await?.is_some_and(has_lease) {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
         Ok(())
@@ -242,6 +255,7 @@ impl<'a> Attempt<'a> {
         let seen = self.connection.get(self.keys.last_incarnation(name), None).await;
         let seen = seen.map_err(read_error)?;
         let seen = seen.kvs().first().and_then(|kv| decode::<Incarnation>(kv.key(), kv.value()));
+
         let known = lock(&self.remembered.memory).incarnation;
         let incarnation = known.max(seen.unwrap_or_default()).at_start(self.join.clock.now().wall);
         let id = MemberId { name: name.clone(), incarnation, boot: self.join.boot };
@@ -287,12 +301,14 @@ impl<'a> Attempt<'a> {
             mark,
             sender.value_sizes(),
         ));
+
         let challenges = sender.challenge_records();
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);
         // Dropping the last part of the session aborts the task, which other members see as a crash.
         let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(task)));
+
         let presence = EtcdPresence {
             shared: Arc::clone(&shared),
             log: Mutex::new(Log::default()),
@@ -305,6 +321,7 @@ impl<'a> Attempt<'a> {
             _task: Arc::clone(&task),
         };
         let claims = EtcdClaims::new(Arc::clone(&shared), Arc::clone(&task));
+
         Session {
             me,
             presence: Arc::new(presence),
@@ -330,6 +347,7 @@ async fn renewing<T>(
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
         }
     };
+
     tokio::select! {
         done = work => Ok(done),
         error = renewing => Err(error),

@@ -142,7 +142,7 @@ impl Keys {
     pub(crate) fn identifies_lease(&self, key: &[u8]) -> bool {
         let Some(path) = key.strip_prefix(self.cluster.as_bytes()) else { return false };
         path == b"settling"
-            || matches!(path.split(|it| *it == b'/').nth(1), Some(b"m" | b"h" | b"n"))
+            || matches!(path.split(|byte| *byte == b'/').nth(1), Some(b"m" | b"h" | b"n"))
     }
 
     /// Parses a key. Returns `None` if it is outside the scope or irrelevant to other members.
@@ -150,6 +150,7 @@ impl Keys {
         let text = std::str::from_utf8(key).ok()?.strip_prefix(&self.scope)?;
         let (kind, rest) = text.split_once('/')?;
         let name = |text: &str| MemberName::new(unescape(text)?).ok();
+
         match kind {
             "m" => Some(ParsedKey::Member(name(rest)?)),
             "h" => Some(ParsedKey::Successor(name(rest)?)),

@@ -53,10 +53,12 @@ impl<'a> Renewals<'a> {
                 }
                 Err(failure) => return Err(failure),
             };
+
             let response = self.connection.get(shared.keys.link(&shared.me.name), None).await?;
             if response.kvs().first().is_none_or(|kv| kv.lease() != shared.lease) {
                 return Err(Failure::LeaseGone);
             }
+
             let before = std::mem::replace(&mut self.term, term(response.header()));
             if is_acknowledged && self.term == before {
                 shared.renewed.acknowledge(sent);
@@ -65,6 +67,7 @@ impl<'a> Renewals<'a> {
                 return Ok(());
             }
         }
+
         Err(Failure::Broken(
             "cannot confirm the lease renewal: the etcd leader keeps changing".to_owned(),
         ))
@@ -78,6 +81,7 @@ impl<'a> Renewals<'a> {
                 Some(connection.with_timeout(client.keep_alive(self.shared.lease)).await?);
             return Ok(());
         };
+
         let renewal = async {
             keeper.keep_alive().await?;
             responses.message().await
@@ -98,6 +102,7 @@ pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Fail
         if let Err(failure) = renewals.renew().await {
             return failure;
         }
+
         due += renewal_interval(shared.config.ttl);
         // Skip renewals that were missed while the process was paused.
         due = due.max(Instant::now());
@@ -112,12 +117,14 @@ pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
     let mut from = 0_usize;
     loop {
         shared.renewed.overdue(&*shared.clock, config.ttl).await;
+
         // Start with a different server than the slow one.
         from = shared.server().unwrap_or(from).wrapping_add(1);
         let renewed = match Connection::open(config, from, &shared.keys.epoch()).await {
             Ok((connection, _)) => Renewals::new(shared, &connection).renew().await.is_ok(),
             Err(_) => false,
         };
+
         tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");
         if !renewed {
             sleep(fallback_delay(config.ttl)).await;

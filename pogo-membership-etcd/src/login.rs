@@ -56,15 +56,17 @@ impl Logins {
         connect: impl Future<Output = Result<Client, Failure>> + Send + 'static,
     ) -> Arc<Login> {
         let mut logins = lock(&self.0);
-        if let Some(login) = logins.get(&slot).filter(|it| it.is_usable()) {
+        if let Some(login) = logins.get(&slot).filter(|login| login.is_usable()) {
             return Arc::clone(login);
         }
+
         let (sender, result) = watch::channel(None);
         let task = tokio::spawn(async move {
             let result =
                 timeout(LIFETIME, connect).await.unwrap_or(Err(Failure::TimedOut(LIFETIME)));
             sender.send_replace(Some(result));
         });
+
         let started = Instant::now();
         let login = Arc::new(Login { result, started, _task: AbortOnDropHandle::new(task) });
         logins.insert(slot, Arc::clone(&login));
@@ -73,7 +75,7 @@ impl Logins {
 
     /// Removes a login, so that the next attempt opens a new connection.
     pub(crate) fn remove(&self, login: &Arc<Login>) {
-        lock(&self.0).retain(|_, it| !Arc::ptr_eq(it, login));
+        lock(&self.0).retain(|_, known| !Arc::ptr_eq(known, login));
     }
 }
 
@@ -90,7 +92,8 @@ impl Login {
     /// Waits for the authenticated client. Dropping the future does not cancel the login.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let mut receiver = self.result.clone();
-        let result = receiver.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let result =
+            receiver.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
         result.unwrap_or_else(|| Err(Failure::Broken("the login was cancelled".to_owned())))
     }
 }

@@ -45,6 +45,7 @@ pub(crate) async fn run(shared: &Shared) -> Infallible {
     let mut measured = None;
     let mut history = History::default();
     let mut round = 0;
+
     loop {
         if let Ok((connection, _)) = shared.link.connection() {
             let revision = shared.store_revision.load(Ordering::Acquire);
@@ -54,6 +55,7 @@ pub(crate) async fn run(shared: &Shared) -> Infallible {
             if (measured != Some(revision) || is_filling) && measure(shared, &connection).await {
                 measured = Some(revision).filter(|_| !has_compacted);
             }
+
             round = (round + 1) % NAME_ROUNDS;
             if round == 0
                 && shared.has_departures.swap(false, Ordering::AcqRel)
@@ -63,6 +65,7 @@ pub(crate) async fn run(shared: &Shared) -> Infallible {
                 shared.has_departures.store(true, Ordering::Release);
             }
         }
+
         sleep(shared.config.ttl.min(MAX_INTERVAL)).await;
     }
 }
@@ -82,11 +85,13 @@ async fn measure(shared: &Shared, connection: &Connection) -> bool {
             }
             Err(_) => return false,
         };
-    let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|it| *it > 0);
+
+    let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
     // The file does not shrink after a compaction, but etcd reuses its free pages.
     let used = positive(status.raft_used_db_size()).or_else(|| positive(status.db_size()));
     let quota = positive(status.db_size_quota()).unwrap_or(shared.config.quota_bytes);
     let storage = Storage::new(used.unwrap_or_default(), quota);
+
     let was_filling = lock(&shared.storage).replace(storage).and_then(Storage::warning).is_some();
     if let Some(warning) = storage.warning().filter(|_| !was_filling) {
         tracing::warn!(target: LOG, "{warning}");
@@ -115,6 +120,7 @@ impl History {
             Err(Failure::Denied(_)) => true,
             Err(why) => return Some(why.into_error(Intent::Read, 0).to_string()),
         };
+
         self.compacted = revision;
         let was_denied = std::mem::replace(&mut self.is_denied, is_denied);
         (is_denied && !was_denied).then(|| NEEDS_ROOT.to_owned())
@@ -130,20 +136,23 @@ async fn compact(
 ) -> bool {
     let Some(retention) = shared.config.compact_after else { return false };
     let revisions = &mut history.revisions;
+
     // A few samples per retention suffice, and each causes one compaction.
-    if current > 0
-        && revisions.back().is_none_or(|(at, it)| *it < current && at.elapsed() >= retention / 4)
-    {
+    let is_outdated =
+        |(at, sampled): &(Instant, i64)| *sampled < current && at.elapsed() >= retention / 4;
+    if current > 0 && revisions.back().is_none_or(is_outdated) {
         revisions.push_back((Instant::now(), current));
     }
+
     let due = revisions.iter().take_while(|(at, _)| at.elapsed() >= retention).count();
     // The last sample stays, so that an idle store is not sampled again.
-    let Some(&(_, revision)) = due.checked_sub(1).and_then(|it| revisions.get(it)) else {
+    let Some(&(_, revision)) = due.checked_sub(1).and_then(|index| revisions.get(index)) else {
         return false;
     };
     if revision == history.compacted {
         return false;
     }
+
     revisions.drain(..due - 1);
     let result = connection.with_timeout(connection.kv.clone().compact(revision, None)).await;
     if let Some(why) = history.record(revision, result.map(drop)) {
@@ -160,28 +169,30 @@ async fn expire_names(shared: &Shared, connection: &Connection) -> Result<(), Fa
     // In this order, a member that rejoins meanwhile is either listed as live or has a newer key.
     let mut departed = list("n/").await?;
     let members = list("m/").await?;
-    if members.first().is_none_or(|it| it.lease() != shared.lease)
+    if members.first().is_none_or(|first| first.lease() != shared.lease)
         || list("k/").await?.len() < members.len()
     {
         return Ok(());
     }
+
     let name = |kv: &KeyValue| kv.key().get(keys.scope().len() + "n/".len()..).map(<[u8]>::to_vec);
-    departed.retain(|it| it.lease() == 0 && members.iter().all(|member| name(member) != name(it)));
+    let is_departed = |key: &KeyValue| members.iter().all(|member| name(member) != name(key));
+    departed.retain(|key| key.lease() == 0 && is_departed(key));
     if departed.is_empty() {
         return Ok(());
     }
+
     let seconds = i64::try_from(NAME_RETENTION.as_secs()).unwrap_or(i64::MAX);
     let lease =
         connection.with_timeout(connection.client.lease_client().grant(seconds, None)).await?.id();
+
     let attach = |kv: &KeyValue| {
         let is_unchanged = Compare::mod_revision(kv.key(), CompareOp::Equal, kv.mod_revision());
         let options = PutOptions::new().with_lease(lease).with_ignore_value();
-        TxnOp::txn(Txn::new().when([is_unchanged]).and_then([TxnOp::put(
-            kv.key(),
-            "",
-            Some(options),
-        )]))
+        let put = TxnOp::put(kv.key(), "", Some(options));
+        TxnOp::txn(Txn::new().when([is_unchanged]).and_then([put]))
     };
+
     for some in departed.chunks(MAX_BATCH) {
         let txn = Txn::new().and_then(some.iter().map(attach).collect::<Vec<_>>());
         connection.with_timeout(connection.kv.clone().txn(txn)).await?;

@@ -93,9 +93,11 @@ impl Membership for EtcdMembership {
     async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
         let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
         tracing::debug!(target: LOG, %name, endpoints = ?self.config.endpoints, "joining");
+
         let servers = &self.config.endpoints;
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, servers, self.config.ttl).await?;
+
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
         endpoint.attach(Box::pin(attempt.join(&self.progress)).await?).await
     }

@@ -83,6 +83,7 @@ pub(crate) async fn wait_for_expiry(
     let mut client = connection.client.lease_client();
     let mut first: Option<TtlSample> = None;
     let mut renewals = 0;
+
     loop {
         let asked = Instant::now();
         let response = match connection.with_timeout(client.time_to_live(lease, None)).await {
@@ -91,6 +92,7 @@ pub(crate) async fn wait_for_expiry(
             Err(Failure::LeaseGone) => return Ok(true),
             Err(failure) => return Err(read_error(failure)),
         };
+
         let sample = TtlSample::of(&response, asked);
         match &first {
             Some(known) if known.term == sample.term => {
@@ -107,6 +109,7 @@ pub(crate) async fn wait_for_expiry(
                 renewals = 0;
             }
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -38,6 +38,7 @@ async fn write(
     while !parts.is_empty() {
         let (count, size) = fitting(parts.iter().map(Vec::len));
         let rest = parts.split_off(count);
+
         let mut operations = Vec::with_capacity(count + 1);
         for part in std::mem::replace(&mut parts, rest) {
             let key = shared.keys.segment(&me.name, me.incarnation, log.number());
@@ -49,6 +50,7 @@ async fn write(
             let until = shared.keys.segment(&me.name, me.incarnation, keep_from);
             operations.push(TxnOp::delete(from, Some(DeleteOptions::new().with_range(until))));
         }
+
         match shared.change(Vec::new(), operations, size).await? {
             Changed::Done { .. } => {}
             Changed::Refused => {

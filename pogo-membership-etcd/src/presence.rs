@@ -38,12 +38,14 @@ impl PresenceApi for EtcdPresence {
         if info.status == status {
             return Ok(());
         }
+
         info.status = status;
         let key = shared.keys.member(&shared.me.name);
         let value = encode(&Presence::Here(info.clone()));
         let leased = PutOptions::new().with_lease(shared.lease);
         let write = TxnOp::put(key, value, Some(leased));
         shared.change(Vec::new(), vec![write], 0).await?;
+
         *lock(&shared.info) = info;
         Ok(())
     }
@@ -92,6 +94,7 @@ impl PresenceApi for EtcdPresence {
         let word = encode(&Presence::Left(shared.me.clone()));
         let write = TxnOp::put(shared.keys.member(&shared.me.name), word, Some(leased));
         shared.change(Vec::new(), vec![write], 0).await?;
+
         // The leave is already published. Revoking the lease only removes the keys sooner.
         if let Ok((connection, _)) = shared.link.connection() {
             let mut client = connection.client.lease_client();
@@ -103,6 +106,7 @@ impl PresenceApi for EtcdPresence {
                 );
             }
         }
+
         shared.link.end();
         Ok(())
     }

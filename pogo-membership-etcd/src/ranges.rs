@@ -69,20 +69,24 @@ impl Pages<'_> {
         let limit = i64::try_from(range.page.get()).unwrap_or(1);
         let options = options.clone().with_range(end.clone()).with_limit(limit);
         let options = Some(options.with_revision(self.revision));
+
         let response = match self.connection.get(range.from.clone(), options).await {
             Err(Failure::TimedOut(_)) if range.page.shrink() => return Ok(()),
             response => response?,
         };
-        self.progress.inspect(|it| it.note());
+        self.progress.inspect(|progress| progress.note());
+
         let kvs = response.kvs();
         let count = usize::try_from(response.count()).unwrap_or_default();
         range.page.adapt(kvs.len(), kvs.iter().map(take).sum());
         range.count = Some(range.count.unwrap_or(count).saturating_sub(kvs.len()));
+
         let Some((first, last)) = kvs.first().zip(kvs.last()).filter(|_| response.more()) else {
             range.from = end;
             range.ends.pop();
             return Ok(());
         };
+
         if count.saturating_sub(kvs.len()) > SPLIT_ABOVE {
             range.ends.extend(subtree_ends(first.key(), last.key(), &end));
         }
@@ -95,7 +99,7 @@ impl Pages<'_> {
 fn subtree_ends(first: &[u8], last: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
     let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
     let prefixes = (1..=shared).filter_map(|len| last.get(..len));
-    prefixes.map(end_of).filter(|it| it.as_slice() < end).collect()
+    prefixes.map(end_of).filter(|subtree_end| subtree_end.as_slice() < end).collect()
 }
 
 /// Returns the exclusive end of the key range with this prefix. The prefix must not end in `0xff`.

@@ -55,6 +55,7 @@ async fn maintain(
     let mut outage = Outage::none(feed.event_sender());
     let mut is_current = true;
     let events = feed.event_sender();
+
     loop {
         let serving = serve(shared, &connection, mark, is_current, &mut outage, &events);
         feed.learn_term(&connection, connection.term);
@@ -66,6 +67,7 @@ async fn maintain(
         if shared.is_full() {
             events.send(FeedItem::Event(Event::ReadOnly(false)));
         }
+
         connection = loop {
             if matches!(failure, Disconnect::Doubted)
                 && std::mem::replace(&mut outage.is_doubted, true)
@@ -73,6 +75,7 @@ async fn maintain(
                 // A second report confirms that the session has ended.
                 failure = Disconnect::Ended;
             }
+
             shared.link.set_down(&failure);
             match &failure {
                 Disconnect::Ended => {
@@ -82,6 +85,7 @@ async fn maintain(
                 Disconnect::Broken(error) => report_outage(&mut outage, shared, &error.to_string()),
                 Disconnect::Doubted => {}
             }
+
             sleep(outage.pause(random_u64(NAME).unwrap_or_default())).await;
             mark.number += 1;
             match reopen(shared, connection.index, outage.tries()).await {
@@ -89,6 +93,7 @@ async fn maintain(
                 Err(again) => failure = again,
             }
         };
+
         is_current = false;
     }
 }
@@ -115,10 +120,11 @@ async fn serve(
             tracing::info!(target: LOG, member = %shared.me, "the store is available again");
             outage.end();
         }
+
         tokio::select! {
             biased;
             disconnect = shared.link.failed(mark) => return disconnect,
-            () = async { drop(full.wait_for(|it| *it).await) } => is_current = false,
+            () = async { drop(full.wait_for(|is_full| *is_full).await) } => is_current = false,
         }
     }
 }
@@ -140,6 +146,7 @@ async fn reopen(
     let from = failed_index.wrapping_add(usize::try_from(tries).unwrap_or_default());
     let opened = Connection::open(&shared.config, from, &shared.keys.epoch()).await;
     let (connection, _) = opened.map_err(Disconnect::Broken)?;
+
     let memory = lock(&shared.memory).clone();
     if !is_intact(&connection, &shared.keys, &shared.entered, &memory)
         .await
@@ -167,6 +174,7 @@ async fn take_over(
             Compare::lease(shared.keys.member(&shared.me.name), CompareOp::Equal, shared.lease);
         let leased = PutOptions::new().with_lease(shared.lease);
         let write = TxnOp::put(key.clone(), encode(&mark), Some(leased));
+
         let mut kv = connection.kv.clone();
         let response =
             connection.with_timeout(kv.txn(Txn::new().when([is_mine]).and_then([write]))).await;
@@ -180,9 +188,11 @@ async fn take_over(
             Err(Failure::LeaseGone) => return Err(Disconnect::Ended),
             Err(failure) => return Err(disconnect_reason(failure)),
         };
+
         let is_full = matches!(refused, Failure::Full);
         let error = refused.into_error(Intent::Read, 0);
         report_outage(outage, shared, &error.to_string());
+
         if is_full && !std::mem::replace(&mut is_read_only, true) {
             shared.full.send_replace(true);
             shared.link.set_up(Arc::clone(connection), mark);
@@ -190,6 +200,7 @@ async fn take_over(
         } else if !is_read_only {
             shared.link.set_down(&Disconnect::Broken(error));
         }
+
         tokio::select! {
             disconnect = shared.link.failed(mark), if is_read_only => return Err(disconnect),
             () = sleep(RETRY_INTERVAL) => {}

@@ -68,8 +68,8 @@ fn mirror_value(write: &Write<'_>) -> Vec<u8> {
     let whole = || {
         (write.value.len() < MAX_MIRROR_BYTES).then(|| FeedRecord::Whole(write.record().clone()))
     };
-    let value = summary.or_else(whole).map(|it| encode(&it));
-    value.filter(|it| it.len() <= MAX_MIRROR_BYTES).unwrap_or_default()
+    let value = summary.or_else(whole).map(|record| encode(&record));
+    value.filter(|value| value.len() <= MAX_MIRROR_BYTES).unwrap_or_default()
 }
 
 /// Writes that succeed or fail together. If they fail, the transaction returns the stored records.
@@ -100,9 +100,11 @@ impl Group {
                 write.revision(),
             ));
         }
+
         self.puts.push(TxnOp::put(key.clone(), write.value.clone(), None));
-        self.puts
-            .extend(keys.mirror(write.key()).map(|it| TxnOp::put(it, mirror_value(write), None)));
+        if let Some(mirror) = keys.mirror(write.key()) {
+            self.puts.push(TxnOp::put(mirror, mirror_value(write), None));
+        }
         self.gets.push(TxnOp::get(key, None));
     }
 }
@@ -123,7 +125,7 @@ impl Table for Shared {
             let reads: Vec<_> = keys.iter().map(|key| (self.keys.shared(key), None)).collect();
             let read = self.get_each(&reads, bytes);
             let found = self.read_limit.measure(BatchSize::items(keys.len()), read).await?;
-            records.extend(found.iter().map(|it| stored_record(it.as_ref())));
+            records.extend(found.iter().map(|kv| stored_record(kv.as_ref())));
         }
         Ok(records)
     }
@@ -148,9 +150,10 @@ impl Table for Shared {
                 group.add(&self.keys, write);
             }
         }
-        let lens: Vec<_> = groups.iter().map(|it| it.gets.len()).collect();
-        let operation = |it: Group| {
-            TxnOp::txn(Txn::new().when(it.conditions).and_then(it.puts).or_else(it.gets))
+
+        let lens: Vec<_> = groups.iter().map(|group| group.gets.len()).collect();
+        let operation = |group: Group| {
+            TxnOp::txn(Txn::new().when(group.conditions).and_then(group.puts).or_else(group.gets))
         };
         let bytes: usize = writes.iter().map(|write| write.value.len()).sum();
         let size = bytes + writes.len() * OPERATION_BYTES;
@@ -168,6 +171,7 @@ impl Table for Shared {
         let Changed::Done { responses, .. } = changed else {
             return Err(unavailable("unexpected response from etcd"));
         };
+
         let mut conflicts = Vec::with_capacity(writes.len());
         for (response, len) in responses.into_iter().zip(lens) {
             let TxnOpResponse::Txn(group) = response else { continue };
@@ -188,11 +192,14 @@ async fn read_outcomes(
     shared: &Shared,
     writes: &[&mut Write<'_>],
 ) -> Option<Vec<Option<StoredRecord>>> {
-    let keys: Vec<_> = writes.iter().map(|it| it.key().clone()).collect();
+    let keys: Vec<_> = writes.iter().map(|write| write.key().clone()).collect();
     let found = Table::read(shared, &keys).await.ok()?;
+
     for (write, stored) in writes.iter().zip(&found) {
         let is_unchanged = match write.expected_prefix() {
-            Some(stamp) => stored.record.as_ref().is_some_and(|it| encode(&it.stamp) == stamp),
+            Some(stamp) => {
+                stored.record.as_ref().is_some_and(|record| encode(&record.stamp) == stamp)
+            }
             None => stored.revision == write.revision(),
         };
         if stored.has(write.record().stamp) {
@@ -201,6 +208,7 @@ async fn read_outcomes(
             return None;
         }
     }
+
     Some(found.into_iter().map(Some).collect())
 }
 
@@ -212,6 +220,7 @@ pub(crate) async fn collect(
     let mut remaining = Vec::with_capacity(batch.len());
     for batch in batch.chunks(MAX_BATCH) {
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+
         let mut mirrors = Vec::new();
         let mut operations = Vec::new();
         for ((key, stamp), stored) in batch.iter().zip(Table::read(shared, &keys).await?) {
@@ -225,11 +234,13 @@ pub(crate) async fn collect(
                     let put = TxnOp::put(mirror.clone(), "", None);
                     TxnOp::txn(Txn::new().when([is_unchanged.clone(), is_absent]).and_then([put]))
                 }));
+
                 let deletes: Vec<_> =
-                    mirror.into_iter().chain([key]).map(|it| TxnOp::delete(it, None)).collect();
+                    mirror.into_iter().chain([key]).map(|key| TxnOp::delete(key, None)).collect();
                 operations.push(TxnOp::txn(Txn::new().when([is_unchanged]).and_then(deletes)));
             }
         }
+
         // A record from an older release has no mirror whose deletion a watch could report.
         if !mirrors.is_empty() {
             shared.change(Vec::new(), mirrors, 0).await?;
@@ -238,6 +249,7 @@ pub(crate) async fn collect(
             operations.push(TxnOp::put(shared.keys.collected(), "", None));
             shared.change(Vec::new(), operations, 0).await?;
         }
+
         remaining.extend(get(shared, &keys).await?);
     }
     Ok(remaining)

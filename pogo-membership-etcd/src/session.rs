@@ -148,7 +148,7 @@ impl Shared {
             | Failure::AuthExpired(_)
             | Failure::Denied(_) => Disconnect::Broken(failure.clone().into_error(Intent::Read, 0)),
             // The connection still serves reads.
-            Failure::Full => return self.full.send_modify(|it| *it = true),
+            Failure::Full => return self.full.send_modify(|is_full| *is_full = true),
             Failure::LeaseGone => Disconnect::Ended,
             Failure::TooLarge | Failure::Compacted | Failure::Refused(_) => return,
         };
@@ -196,9 +196,11 @@ impl Shared {
         size: usize,
     ) -> Result<Changed, MembershipError> {
         self.check_space()?;
+
         let witness = self.keys.last_incarnation(&self.me.name);
         writes.push(TxnOp::put(witness.clone(), encode(&self.me.incarnation), None));
         let changed = self.commit(connection, mark, conditions, writes, size).await?;
+
         if let Changed::Done { revision, .. } = &changed {
             let mut memory = lock(&self.memory);
             Witnesses::note(&mut memory.witnesses.own, witness.as_bytes(), *revision);
@@ -224,6 +226,7 @@ impl Shared {
         when.extend(conditions);
         let link = TxnOp::get(self.keys.link(&self.me.name), None);
         let txn = Txn::new().when(when).and_then(writes).or_else([link]);
+
         let mut kv = connection.kv.clone();
         let response = match connection.with_timeout(kv.txn(txn)).await {
             Ok(response) => response,
@@ -232,6 +235,7 @@ impl Shared {
                 return Err(failure.into_error(Intent::Write, size));
             }
         };
+
         let revision = revision(response.header());
         self.note_seen(revision);
         let responses = response.op_responses();
@@ -241,6 +245,8 @@ impl Shared {
             }
             return Ok(Changed::Done { revision, responses });
         }
+
+        // The stored connection id shows which condition has failed: the caller's, or that of the connection or session.
         let Some(TxnOpResponse::Get(stored)) = responses.first() else {
             return Err(unavailable("unexpected response from etcd"));
         };
@@ -288,15 +294,20 @@ impl Shared {
         value_bytes: usize,
     ) -> Result<Vec<Option<KeyValue>>, MembershipError> {
         if !self.is_full() {
-            let gets = reads.iter().map(|(key, it)| TxnOp::get(key.as_str(), it.clone())).collect();
+            let gets = reads
+                .iter()
+                .map(|(key, options)| TxnOp::get(key.as_str(), options.clone()))
+                .collect();
             match self.read_all(gets, value_bytes).await {
                 // A server that is over its quota may reject even a transaction that only reads.
                 Err(_) if self.is_full() => {}
                 responses => return Ok(responses?.into_iter().map(found).collect()),
             }
         }
-        let gets = reads.iter().map(|(key, it)| self.get(key.as_str(), it.clone()));
-        Ok(try_join_all(gets).await?.into_iter().map(|mut it| it.take_kvs().pop()).collect())
+
+        let gets = reads.iter().map(|(key, options)| self.get(key.as_str(), options.clone()));
+        let responses = try_join_all(gets).await?;
+        Ok(responses.into_iter().map(|mut response| response.take_kvs().pop()).collect())
     }
 
     /// Reads many keys at once, whose values are expected to have `value_bytes` in total.
@@ -308,6 +319,7 @@ impl Shared {
         let admitted = self.admit(value_bytes).await?;
         let connection = &admitted.connection;
         let mark = admitted.id;
+
         let mut kv = connection.kv.clone();
         let response: Result<TxnResponse, Failure> =
             connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await;

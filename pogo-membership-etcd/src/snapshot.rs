@@ -56,16 +56,17 @@ impl Snapshot {
         seen: i64,
         progress: Option<&JoinProgress>,
     ) -> Result<Self, Failure> {
-        let mut it = Self::default();
+        let mut snapshot = Self::default();
         let life = connection.get(keys.epoch(), None).await?;
-        it.revision = revision(life.header());
-        it.life = life.kvs().first().map(|kv| kv.value().to_vec());
-        if it.revision < seen {
+        snapshot.revision = revision(life.header());
+        snapshot.life = life.kvs().first().map(|kv| kv.value().to_vec());
+        if snapshot.revision < seen {
             return Err(Failure::Broken(
                 "the server is behind a revision that this member has already seen".to_owned(),
             ));
         }
-        let pages = Pages { connection, revision: it.revision, progress };
+
+        let pages = Pages { connection, revision: snapshot.revision, progress };
         let key = |text: &str| format!("{}{text}", keys.scope()).into_bytes();
         // Registrations sort after the marks of mirroring members, and before segments.
         for range in [
@@ -73,13 +74,14 @@ impl Snapshot {
             (key("o/"), key("o0")),
             (key("s/"), keys.first_mirrored().into()),
         ] {
-            pages.read(range, GetOptions::new(), |kv| it.take(keys, me, kv)).await?;
+            pages.read(range, GetOptions::new(), |kv| snapshot.take(keys, me, kv)).await?;
         }
-        it.read_mirrored(pages, keys, me).await?;
-        it.seal = it.records.shared.get(&Seal::key()).and_then(Seal::read_from_feed);
-        let records = it.records.take_events(it.members.values());
-        it.events.extend(records);
-        Ok(it)
+        snapshot.read_mirrored(pages, keys, me).await?;
+
+        snapshot.seal = snapshot.records.shared.get(&Seal::key()).and_then(Seal::read_from_feed);
+        let records = snapshot.records.take_events(snapshot.members.values());
+        snapshot.events.extend(records);
+        Ok(snapshot)
     }
 
     /// Reads the records that have mirrors. A mirror is valid only if it has its record's revision, because an older
@@ -102,6 +104,7 @@ impl Snapshot {
             size(kv)
         };
         pages.read((prefix.clone(), end_of(&prefix)), GetOptions::new(), take_mirror).await?;
+
         let mut unmirrored = Vec::new();
         let take_key = |kv: &KeyValue| {
             let Some(ParsedKey::Shared(key)) = keys.parse(kv.key()) else { return size(kv) };
@@ -117,6 +120,7 @@ impl Snapshot {
         };
         let range = (keys.first_mirrored().into(), end_of(keys.scope().as_bytes()));
         pages.read(range, GetOptions::new().with_keys_only(), take_key).await?;
+
         self.read_each(pages, keys, me, &unmirrored).await
     }
 
@@ -135,17 +139,20 @@ impl Snapshot {
                 TxnOp::get(key.clone(), Some(GetOptions::new().with_revision(pages.revision)))
             };
             let reads = Txn::new().and_then(some.iter().map(get).collect::<Vec<_>>());
+
             let response = match pages.connection.with_timeout(kv.txn(reads)).await {
                 Err(Failure::TimedOut(_)) if page.shrink() => continue,
                 response => response?,
             };
-            pages.progress.inspect(|it| it.note());
+            pages.progress.inspect(|progress| progress.note());
+
             let mut bytes = 0;
             for response in response.op_responses() {
                 if let TxnOpResponse::Get(found) = response {
-                    bytes += found.kvs().iter().map(|it| self.take(keys, me, it)).sum::<usize>();
+                    bytes += found.kvs().iter().map(|kv| self.take(keys, me, kv)).sum::<usize>();
                 }
             }
+
             page.adapt(some.len(), bytes);
             unread = rest;
         }

@@ -47,20 +47,23 @@ impl StampReader {
             reads.push((record, Some(GetOptions::new().with_keys_only())));
             reads.extend(shared.keys.mirror(key).map(|mirror| (mirror, None)));
         }
+
         let mut found = shared.get_each(&reads, 0).await?.into_iter();
         let mut stamps = vec![None; keys.len()];
         let mut unknown = Vec::new();
         for (key, stamp) in keys.iter().zip(&mut stamps) {
-            let revision = found.next().flatten().map(|it| it.mod_revision());
+            let revision = found.next().flatten().map(|kv| kv.mod_revision());
             let mirror = shared.keys.mirror(key).and_then(|_| found.next().flatten());
             let Some(revision) = revision else { continue };
+
             *stamp = mirror
-                .and_then(|it| mirrored(&it, revision))
+                .and_then(|mirror| mirrored(&mirror, revision))
                 .or_else(|| self.cached(key, revision));
             if stamp.is_none() {
                 unknown.push((key.clone(), stamp));
             }
         }
+
         let unread: Vec<_> = unknown.iter().map(|(key, _)| key.clone()).collect();
         let records = Table::read(shared, &unread).await?;
         for ((key, stamp), stored) in unknown.into_iter().zip(records) {

@@ -75,12 +75,14 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
             return Err(BackendError::UnknownScheme { scheme, known });
         }
     };
+
     let rest = url.rest().to_owned();
     // Check before splitting: part of a password with a slash could otherwise be printed as a host.
     if rest.contains('@') {
         let why = "credentials are not allowed in the URL: set `user` and `password_file`";
         return Err(setting(&scheme, why));
     }
+
     let (hosts, path) = rest.split_once('/').unwrap_or((&rest, ""));
     let cluster = cluster_name(&mut url, &percent_decode(path)?)?;
     if cluster.as_str().ends_with('/') {
@@ -91,6 +93,7 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
             "the cluster's name ends with a slash: members without it are in another cluster"
         );
     }
+
     let (name, naming) = url.member()?;
     let ttl = url.seconds("ttl")?;
     let new = url.choice("new", &[("yes", true)])?;
@@ -107,23 +110,27 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }
+
     config.compact_after =
-        compact.map(|it| retention(&it)).transpose().map_err(|why| setting(&scheme, &why))?;
+        compact.map(|text| retention(&text)).transpose().map_err(|why| setting(&scheme, &why))?;
     if let Some(quota) = quota {
         config = config.quota(parse_quota(&quota).map_err(|why| setting(&scheme, &why))?);
     }
+
     config.credentials = login.reloading(&scheme, PASSWORD)?;
     if is_encrypted {
         config.tls = Some(files.reloading(files.clone().read(&scheme)?));
     } else {
         files.refuse(&scheme, "etcds")?;
     }
+
     if new == Some(true) {
         config = config.new_store();
     }
     if let Some(calls) = calls.read(&scheme)? {
         config = config.calls(calls);
     }
+
     Ok(UrlSettings { config, cluster, name, naming })
 }
 
@@ -144,7 +151,7 @@ fn cluster_name(url: &mut BackendUrl, path: &str) -> Result<ClusterName, Backend
 }
 
 fn retention(text: &str) -> Result<Duration, String> {
-    let retention = humantime::parse_duration(text).ok().filter(|it| it.as_secs() >= 1);
+    let retention = humantime::parse_duration(text).ok().filter(|duration| duration.as_secs() >= 1);
     retention.ok_or_else(|| {
         format!("invalid `compact` {text:?}: expected at least a second, as in `10m`")
     })
