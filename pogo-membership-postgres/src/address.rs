@@ -51,10 +51,11 @@ pub(crate) fn take_addresses(
     authority: &str,
 ) -> Result<Vec<Address>, BackendError> {
     let host_parameter = url.take("host");
-    let ips = list(url, "hostaddr", "IP addresses", |it| it.parse::<IpAddr>().ok());
-    let ports = list(url, "port", "numbers from 1 to 65535", |it| {
-        it.parse::<u16>().ok().filter(|it| *it > 0)
+    let ips = list(url, "hostaddr", "IP addresses", |text| text.parse::<IpAddr>().ok());
+    let ports = list(url, "port", "numbers from 1 to 65535", |text| {
+        text.parse::<u16>().ok().filter(|port| *port > 0)
     });
+
     let ips = ips?;
     let ports = ports?;
     let authority = percent_decode(authority)?;
@@ -84,7 +85,7 @@ pub(crate) fn take_addresses(
     let mut addresses = Vec::new();
     for (index, Host { host, port }) in hosts.into_iter().enumerate() {
         let port = port.or_else(|| item(&ports, index)).unwrap_or(DEFAULT_PORT);
-        if let Some(other) = item(libpq_ports, index).filter(|it| *it != port) {
+        if let Some(other) = item(libpq_ports, index).filter(|other| *other != port) {
             return Err(setting(&format!(
                 "the port could be {port} or {other}: give it either after its host, or only as `port`"
             )));
@@ -109,7 +110,8 @@ fn hosts(text: &str) -> Result<Vec<Host>, BackendError> {
     let parse = |host: &str| {
         if host.starts_with('/') || host.parse::<IpAddr>().is_ok() {
             let port = written_port(host);
-            let without_port = port.and_then(|_| host.rsplit_once(':')).map_or(host, |it| it.0);
+            let without_port =
+                port.and_then(|_| host.rsplit_once(':')).map_or(host, |(name, _)| name);
             return Ok(Host { host: without_port.to_owned(), port });
         }
         host.parse().map_err(|error| {
@@ -127,12 +129,12 @@ fn list<T>(
     expected: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<Option<T>>, BackendError> {
-    let Some(text) = url.take(parameter).filter(|it| !it.is_empty()) else { return Ok(Vec::new()) };
+    let Some(text) = url.take(parameter).filter(|text| !text.is_empty()) else {
+        return Ok(Vec::new());
+    };
 
-    let items = text
-        .split(',')
-        .map(str::trim)
-        .map(|it| if it.is_empty() { Some(None) } else { parse(it).map(Some) });
+    let parse_item = |item: &str| if item.is_empty() { Some(None) } else { parse(item).map(Some) };
+    let items = text.split(',').map(str::trim).map(parse_item);
     items
         .collect::<Option<_>>()
         .ok_or_else(|| setting(&format!("invalid `{parameter}` {text:?}: expected {expected}")))

@@ -37,6 +37,7 @@ pub(crate) async fn cancel(
         let path = format!("{host}/.s.PGSQL.{}", address.port);
         return send(token, tokio::net::UnixStream::connect(path).await?, host, tls.clone()).await;
     }
+
     let mut attempts = Vec::new();
     for ip in lookup_host((host, address.port)).await? {
         attempts.push(async move {

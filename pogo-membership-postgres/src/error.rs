@@ -51,10 +51,12 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
     if let Some(error) = error.as_db_error() {
         return of_server(error, config);
     }
+
     let mut text = error.to_string();
     if let Some(source) = error.source() {
         _ = write!(text, ": {source}");
     }
+
     if text.contains("password missing") {
         return StoreError::denied(
             NAME,
@@ -64,6 +66,7 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
     if let Some(remedy) = handshake_remedy(&text) {
         return StoreError::misconfigured(NAME, format!("{text}; {remedy}"));
     }
+
     if text.contains("error connecting") {
         text.push_str("; is PostgreSQL running there, and is the address right?");
     }
@@ -73,17 +76,18 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
 /// Uses only the message, because the detail can quote stored values.
 fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
     let message = error.message();
+
     // The request has committed before its confirmation, whatever the error says. The schema's script only quotes that name.
-    if error
-        .where_()
-        .is_some_and(|it| it.contains("confirm_v1") && !it.contains("inline_code_block"))
-    {
+    let is_confirmation =
+        |context: &str| context.contains("confirm_v1") && !context.contains("inline_code_block");
+    if error.where_().is_some_and(is_confirmation) {
         // no_data_found, which only version 1 of the schema does not repair
         if error.code().code() == "P0002" {
             return broken("the table `anchors` is empty: upgrade the schema with `pogo schema`");
         }
         return broken(format!("cannot confirm the request: {message}"));
     }
+
     match error.code().code() {
         "PO001" => StoreError::GONE,
         "PO002" => unusable(message),
@@ -100,7 +104,7 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
             "another transaction locks Pogo's tables: find it in `pg_locks`",
         ),
         // query_canceled. A statement on the rows precedes the commit of its procedure, so the request is undone.
-        "57014" if error.where_().is_some_and(|it| it.contains(".entity_rows")) => {
+        "57014" if error.where_().is_some_and(|context| context.contains(".entity_rows")) => {
             StoreError::new(NAME, ErrorKind::Refused, message)
         }
         "57014" => StoreError::new(NAME, ErrorKind::TimedOut, message),
@@ -236,6 +240,6 @@ fn handshake_remedy(error: &str) -> Option<&'static str> {
     ];
 
     let matching =
-        REMEDIES.into_iter().find(|(causes, _)| causes.iter().any(|it| error.contains(it)));
+        REMEDIES.into_iter().find(|(causes, _)| causes.iter().any(|cause| error.contains(cause)));
     matching.map(|(_, remedy)| remedy)
 }

@@ -86,7 +86,7 @@ impl Lane {
         procedure: &str,
         arguments: &[&dyn Argument],
     ) -> Result<Reply, StoreError> {
-        let parameters: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
+        let parameters: Vec<_> = (1..=arguments.len()).map(|number| format!("${number}")).collect();
         let call =
             format!("CALL \"{}\".{procedure}({})", self.pool.config.schema, parameters.join(", "));
         self.send(Request::Statement(&call, arguments)).await
@@ -112,6 +112,7 @@ impl Lane {
         if let Some(failure) = &*failure {
             return Err(failure.clone());
         }
+
         let socket = self.pool.take(&self.notified).await;
         let socket = socket.map_err(|cause| failure.insert(not_sent(cause)).clone())?;
 
@@ -198,7 +199,7 @@ fn timed_out(within: Duration) -> StoreError {
 
 /// Returns whether the server has ended a request with an error, and accepts further ones.
 fn is_request_error(error: &Error) -> bool {
-    error.as_db_error().is_some_and(|it| it.parsed_severity() == Some(Severity::Error))
+    error.as_db_error().is_some_and(|error| error.parsed_severity() == Some(Severity::Error))
 }
 
 #[cfg(test)]

@@ -53,12 +53,15 @@ pub(crate) async fn maintain_once(
     let steady = millis(trust.steady);
     let reply =
         connection.call(&connection.writes, "maintain_v1", &[&steady, &trust.time_ms]).await?;
+
     let duration = |name| {
-        let ms = reply.get::<Option<i64>>(name)?.map(|it| u64::try_from(it).unwrap_or_default());
+        let ms = reply.get::<Option<i64>>(name)?.map(|ms| u64::try_from(ms).unwrap_or_default());
         Ok::<_, StoreError>(ms.map_or(store.config.ttl, Duration::from_millis))
     };
+
     let reading = Reading { time_ms: reply.get("time_ms")?, received: Instant::now() };
     lock(&store.clock).note(&connection.server, reading, duration("longest_ttl_ms")?);
+
     if reply.get("has_expired")? {
         store.changed.notify_one();
     }
@@ -83,8 +86,9 @@ async fn watch_vacuum(connection: &Connection) -> Infallible {
     loop {
         // Some providers hide the statistics.
         let reply = connection.call(&connection.control, "vacuum_lag_v1", &[]).await;
-        let transactions: i64 = reply.and_then(|it| it.get("lag")).unwrap_or_default();
+        let transactions: i64 = reply.and_then(|reply| reply.get("lag")).unwrap_or_default();
         let is_blocked = transactions > MAX_VACUUM_LAG;
+
         if is_blocked && !was_blocked {
             tracing::warn!(
                 target: LOG,

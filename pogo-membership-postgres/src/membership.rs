@@ -110,9 +110,11 @@ impl Membership for PostgresMembership {
             has_attached: Arc::clone(&self.has_attached),
             ..Store::new(Arc::clone(&self.config), join.cluster.clone())
         };
+
         let connection = Connection::open(&store, 0).await?;
         *lock(&self.durability) = connection.durability;
         self.config.schema.warn_if_outdated(connection.schema_version(), &join.cluster);
+
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await
     }

@@ -66,9 +66,9 @@ impl Pool {
     /// Returns an idle socket for the lane that `owner` identifies.
     pub(crate) async fn take(self: &Arc<Self>, owner: &Arc<Notify>) -> Result<Socket, StoreError> {
         let owner = Arc::downgrade(owner);
-        let own = self.take_if(|it| it.owner().ptr_eq(&owner));
+        let own = self.take_if(|socket| socket.owner().ptr_eq(&owner));
         // A server or pooler may have closed an idle socket.
-        if let Some(socket) = own.filter(|it| !it.is_closed()) {
+        if let Some(socket) = own.filter(|socket| !socket.is_closed()) {
             return Ok(socket);
         }
 
@@ -81,6 +81,7 @@ impl Pool {
             Err(failure) if self.is_unreachable(&failure) => return Err(failure),
             Err(refusal) => Box::pin(self.share(refusal)).await?,
         };
+
         socket.set_owner(owner);
         Ok(socket)
     }
@@ -141,7 +142,7 @@ impl Pool {
         let result = Socket::open(&self.config, &self.address, &self.open).await;
 
         let mut state = lock(&self.state);
-        state.refusal = result.as_ref().err().map(|it| (Instant::now(), it.clone()));
+        state.refusal = result.as_ref().err().map(|failure| (Instant::now(), failure.clone()));
         state.has_warned &= result.is_err();
         result
     }
@@ -150,7 +151,7 @@ impl Pool {
     fn is_unreachable(&self, failure: &StoreError) -> bool {
         let last_response = lock(&self.state).last_response;
         failure.kind == ErrorKind::Broken
-            && last_response.is_none_or(|it| it.elapsed() > REACHABLE_FOR)
+            && last_response.is_none_or(|at| at.elapsed() > REACHABLE_FOR)
     }
 
     /// Waits for the socket of another lane, or for a login that succeeds.

@@ -62,6 +62,7 @@ impl Reader {
         self.connection.notify(&test).await;
         let has_arrived = self.lane.is_notified_within(LONG_PAUSE).await;
         self.lane.query(&format!("UNLISTEN {test}")).await?;
+
         if has_arrived {
             self.lane.query(&format!("LISTEN \"{}\"", self.connection.channel)).await?;
         }
@@ -102,6 +103,7 @@ impl LogReader for Reader {
             // Some poolers reject `LISTEN`. If the socket has failed instead, the poll reports that.
             self.is_listening = Some(self.listen().await.unwrap_or(false));
         }
+
         if let Some(Pause { fixed, unless_notified }) = self.pause {
             // Even a timer of no length waits for the next tick.
             if !fixed.is_zero() {
@@ -125,7 +127,7 @@ impl LogReader for Reader {
 /// Decodes the reply of `segments_v1`.
 pub(crate) fn segments(reply: &Reply) -> Result<Vec<Segment>, StoreError> {
     let values: Vec<&[u8]> = reply.get("out_values")?;
-    Ok(values.into_iter().filter_map(|it| decode(b"segments", it)).collect())
+    Ok(values.into_iter().filter_map(|value| decode(b"segments", value)).collect())
 }
 
 /// Decodes the reply of `scan_v1`.
@@ -133,7 +135,8 @@ pub(crate) fn page(reply: &Reply) -> Result<SnapshotPage, StoreError> {
     let revisions: Vec<i64> = reply.get("revisions")?;
     let fields: Vec<&[u8]> = reply.get("fields")?;
     let payloads: Vec<&[u8]> = reply.get("payloads")?;
-    let bytes = payloads.iter().map(|it| it.len()).sum();
+    let bytes = payloads.iter().map(|payload| payload.len()).sum();
+
     let mut records = Vec::with_capacity(fields.len());
     for ((field, payload), revision) in fields.into_iter().zip(payloads).zip(revisions) {
         if let Some(Change::Shared(key, record)) = Change::decode(field, payload) {
@@ -150,6 +153,7 @@ fn entries(reply: &Reply) -> Result<Vec<Entry>, StoreError> {
     let counts: Vec<i32> = reply.get("counts")?;
     let fields: Vec<&[u8]> = reply.get("out_fields")?;
     let mut changes = fields.into_iter().zip(reply.get::<Vec<&[u8]>>("out_payloads")?);
+
     let mut entries = Vec::with_capacity(revisions.len());
     for ((number, label), count) in revisions.into_iter().zip(labels).zip(counts) {
         let mut entry = Entry { number, label, bytes: 0, changes: Vec::new() };

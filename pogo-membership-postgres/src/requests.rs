@@ -38,7 +38,7 @@ pub(crate) async fn request<T>(
     let (connection, link) = shared.link.connection()?;
     let lane = if intent == Intent::Write { &connection.writes } else { &connection.reads };
     let reply = connection.call_as(lane, &shared.caller(link), procedure, arguments).await;
-    reply.and_then(|it| parse(&it)).map_err(|failure| shared.failed(link, failure, intent))
+    reply.and_then(|reply| parse(&reply)).map_err(|failure| shared.failed(link, failure, intent))
 }
 
 /// Makes a change for which other members may be waiting.
@@ -48,7 +48,7 @@ async fn announce(
     arguments: &[&dyn Argument],
 ) -> Result<(), MembershipError> {
     shared.note_written(
-        request(shared, Intent::Write, procedure, arguments, |it| it.get("written")).await?,
+        request(shared, Intent::Write, procedure, arguments, |reply| reply.get("written")).await?,
     );
     shared.store.changed.notify_one();
     Ok(())
@@ -63,7 +63,9 @@ async fn read_scope<T>(
 ) -> Result<T, MembershipError> {
     let (connection, link) = shared.link.connection()?;
     let reply = connection.call(&connection.reads, procedure, arguments).await;
-    reply.and_then(|it| parse(&it)).map_err(|failure| shared.failed(link, failure, Intent::Read))
+    reply
+        .and_then(|reply| parse(&reply))
+        .map_err(|failure| shared.failed(link, failure, Intent::Read))
 }
 
 /// Decodes the records in a reply of `get_v1` or `put_v1`. An item without a revision is `None`.
@@ -239,6 +241,7 @@ impl SessionRequests for Store {
         let is_join = false;
         let page =
             read_scope(shared, "scan_v1", &[&from, &bigint(limit), &is_join], reader::page).await?;
+
         let mut records = Vec::with_capacity(page.records.len());
         for (key, _, record) in page.records {
             if let FeedRecord::Whole(record) = record {
@@ -252,8 +255,8 @@ impl SessionRequests for Store {
         shared: &Shared,
         from: Option<LogPosition>,
     ) -> Result<Option<Reread>, MembershipError> {
-        let entry = from.map(|it| it.entry);
-        let done = from.map_or(0, |it| it.fields);
+        let entry = from.map(|position| position.entry);
+        let done = from.map_or(0, |position| position.fields);
         request(shared, Intent::Read, "reread_v1", &[&entry, &done], parse_reread).await
     }
 }
@@ -262,8 +265,9 @@ fn parse_reread(reply: &Reply) -> Result<Option<Reread>, StoreError> {
     let Some(behind) = reply.get::<Option<i64>>("behind")? else { return Ok(None) };
     let keys: Vec<&[u8]> = reply.get("keys")?;
     let values: Vec<Option<&[u8]>> = reply.get("out_values")?;
+
     let records = keys.into_iter().zip(values).map(|(key, value)| {
-        (Key::new(String::from_utf8_lossy(key)), value.and_then(|it| decode(key, it)))
+        (Key::new(String::from_utf8_lossy(key)), value.and_then(|value| decode(key, value)))
     });
     let position = LogPosition { entry: reply.get("entry")?, fields: reply.get("done")? };
     Ok(Some(Reread { records: records.collect(), position, is_complete: behind == 0 }))

@@ -42,9 +42,11 @@ impl ServerClock {
 
     pub(crate) fn trust(&mut self, server: &str, now: Instant) -> Trust {
         self.restart_after_gap(server, now);
+
+        let predict = |reading: &Reading| reading.time_ms + millis(now - reading.received);
         Trust {
-            steady: self.readings.front().map(|it| now - it.received).unwrap_or_default(),
-            time_ms: self.readings.iter().map(|it| it.time_ms + millis(now - it.received)).min(),
+            steady: self.readings.front().map(|oldest| now - oldest.received).unwrap_or_default(),
+            time_ms: self.readings.iter().map(predict).min(),
         }
     }
 
@@ -52,13 +54,16 @@ impl ServerClock {
     pub(crate) fn note(&mut self, server: &str, reading: Reading, longest_ttl: Duration) {
         self.restart_after_gap(server, reading.received);
         self.readings.push_back(reading);
-        while self.readings.get(1).is_some_and(|it| reading.received - it.received >= longest_ttl) {
+
+        let covers_ttl = |older: &Reading| reading.received - older.received >= longest_ttl;
+        while self.readings.get(1).is_some_and(covers_ttl) {
             self.readings.pop_front();
         }
     }
 
     fn restart_after_gap(&mut self, server: &str, now: Instant) {
-        let has_gap = self.readings.back().is_some_and(|it| now - it.received > self.longest_gap);
+        let has_gap =
+            self.readings.back().is_some_and(|latest| now - latest.received > self.longest_gap);
         if has_gap || server != self.server {
             self.readings.clear();
             server.clone_into(&mut self.server);

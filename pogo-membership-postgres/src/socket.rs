@@ -156,7 +156,7 @@ impl Socket {
     async fn send(&self, request: Request<'_>) -> Result<Reply, Error> {
         match request {
             Request::Statement(statement, arguments) => {
-                let arguments: Vec<_> = arguments.iter().map(|it| it.typed()).collect();
+                let arguments: Vec<_> = arguments.iter().map(|argument| argument.typed()).collect();
                 // The statement is unnamed, because a pooler may send the next one to another server process.
                 Ok(Reply(self.client.query_typed(statement, &arguments).await?.pop()))
             }
@@ -207,8 +207,8 @@ impl Messages {
 fn may_report_cancelled_wait(notice: &DbError) -> bool {
     let is_warning = notice
         .parsed_severity()
-        .map_or_else(|| notice.severity() != "NOTICE", |it| it == Severity::Warning);
-    let has_source = notice.routine().is_none_or(|it| it.starts_with("SyncRep"));
+        .map_or_else(|| notice.severity() != "NOTICE", |severity| severity == Severity::Warning);
+    let has_source = notice.routine().is_none_or(|routine| routine.starts_with("SyncRep"));
 
     is_warning && (has_source || notice.message().contains("synchronous replication"))
 }

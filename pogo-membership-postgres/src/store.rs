@@ -207,17 +207,20 @@ impl LogStore for Store {
             // No member may be left to expire the holder's lease.
             maintain_once(self, connection).await?;
         }
+
         let evicted =
             if let NameAction::Evict(member) = action { Some(session_id(member)) } else { None };
         let arguments: &[&dyn Argument] = &[&name.as_str(), &is_wanted, &evicted.as_deref()];
         let reply = connection.call(&connection.control, "look_up_v1", arguments).await?;
+
         let registration: Option<&[u8]> = reply.get("out_registration")?;
         let renewals = reply.get::<Option<i64>>("out_renewals")?.unwrap_or_default();
         let last: Option<&str> = reply.get("last_session")?;
         // A session id begins with its incarnation.
-        let last = last.and_then(|it| u64::from_str_radix(it.split_once('-')?.0, 16).ok());
+        let last =
+            last.and_then(|session| u64::from_str_radix(session.split_once('-')?.0, 16).ok());
         Ok(NameState {
-            holder: registration.and_then(|it| Holder::new(it, renewals.to_string())),
+            holder: registration.and_then(|stored| Holder::new(stored, renewals.to_string())),
             last: last.map(Incarnation::new),
         })
     }
@@ -232,6 +235,7 @@ impl LogStore for Store {
             &[&caller.member.name.as_str(), &millis(self.config.ttl), &registration];
         let reply =
             connection.call_as(&connection.control, caller, "register_v1", arguments).await?;
+
         self.row_witnesses.clear();
         lock(&self.checked_server).clone_from(&connection.server);
         self.changed.notify_one();
@@ -248,6 +252,7 @@ impl LogStore for Store {
         if !self.is_same_server(connection) {
             return Err(unusable("the server has changed"));
         }
+
         let reply =
             connection.call_as(&connection.control, caller, "renew_v1", &[&read_up_to]).await?;
         Ok(Heartbeat { newest: reply.get("newest")?, repeat_after: None })

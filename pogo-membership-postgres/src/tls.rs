@@ -65,7 +65,7 @@ impl TlsUrl {
     ) -> Result<Self, BackendError> {
         for name in [NAMES.ca, NAMES.cert, NAMES.key] {
             // sqlx accepts this, and the error about a missing file would quote the key.
-            if url.clone().take(name).is_some_and(|it| it.contains("-----BEGIN")) {
+            if url.clone().take(name).is_some_and(|value| value.contains("-----BEGIN")) {
                 return Err(setting(&format!(
                     "`{name}` must be the path of a file, not its content"
                 )));
@@ -74,7 +74,7 @@ impl TlsUrl {
 
         let alias = url.choice("ssl", &[("true", Mode::Require)])?;
         let mode = url.choice("sslmode", MODES)?.or(alias);
-        let root = url.take(NAMES.ca).filter(|it| !it.is_empty());
+        let root = url.take(NAMES.ca).filter(|path| !path.is_empty());
         let (mode, ca) = if uses_tcp { trust(mode, root)? } else { (Mode::Disable, None) };
 
         let binding = url.choice("channel_binding", BINDINGS)?.unwrap_or(ChannelBinding::Prefer);
@@ -113,7 +113,7 @@ impl TlsUrl {
 fn trust(mode: Option<Mode>, root: Option<String>) -> Result<(Mode, Option<String>), BackendError> {
     if root.as_deref() == Some("system") {
         // Anyone can get a certificate from a public authority, so the name must be checked too.
-        if mode.is_some_and(|it| it != Mode::VerifyFull) {
+        if mode.is_some_and(|mode| mode != Mode::VerifyFull) {
             return Err(BackendError::setting(
                 NAME,
                 "`sslrootcert=system` needs `sslmode=verify-full`",
@@ -121,12 +121,14 @@ fn trust(mode: Option<Mode>, root: Option<String>) -> Result<(Mode, Option<Strin
         }
         return Ok((Mode::VerifyFull, None));
     }
+
     let mode = mode.unwrap_or(Mode::Prefer);
     let default_root = || {
         let file = env::home_dir()?.join(".postgresql/root.crt");
         (mode >= Mode::Require && file.is_file()).then(|| file.display().to_string())
     };
     let root = root.or_else(default_root).filter(|_| mode != Mode::Disable);
+
     if mode == Mode::VerifyCa && root.is_none() {
         return Err(BackendError::setting(NAME, "`sslmode=verify-ca` needs `sslrootcert=FILE`"));
     }
@@ -147,6 +149,7 @@ impl TlsSettings {
         let verification = self.verification;
         let build = move || client_config(&tls, NAMES, verification, default_provider);
         let result = spawn_blocking(build).await.map_err(|error| unusable(error.to_string()))?;
+
         // The error is retryable, because files can be inconsistent during a rotation.
         let mut config = result.map_err(unusable)?;
         config.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -159,6 +162,7 @@ impl TlsSettings {
         let host = address.host.as_str();
         let is_local =
             address.is_unix_socket() || ["localhost", "127.0.0.1", "::1"].contains(&host);
+
         if !is_local && (mode != SslMode::Require || self.verification == Verification::None) {
             WARNED.call_once(|| {
                 tracing::warn!(

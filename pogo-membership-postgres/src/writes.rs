@@ -85,8 +85,9 @@ impl WriteQueue {
         let _admission = self.admit(writes).await;
 
         let (reply, mut outcome) = oneshot::channel();
-        let rows = writes.iter().map(|it| Row::of(it)).collect();
+        let rows = writes.iter().map(|write| Row::of(write)).collect();
         lock(&self.waiting).push_back(Batch { rows, reply });
+
         let _sender = self.sender.lock().await;
         loop {
             match outcome.try_recv() {
@@ -114,7 +115,7 @@ impl WriteQueue {
 
     async fn send_next(&self, shared: &Shared) {
         let batches = self.take_next(shared);
-        let rows: Vec<_> = batches.iter().flat_map(|it| &it.rows).collect();
+        let rows: Vec<_> = batches.iter().flat_map(|batch| &batch.rows).collect();
         let size = BatchSize::of(rows.iter().map(|row| row.value.len()));
         let outcome = shared.limits.writes.measure(size, put(shared, &rows)).await;
 
@@ -132,14 +133,16 @@ impl WriteQueue {
     /// Takes the oldest batches that fit into one call. A key occurs once, so that a revision identifies one value.
     fn take_next(&self, shared: &Shared) -> Vec<Batch> {
         let mut waiting = lock(&self.waiting);
-        waiting.retain(|it| !it.reply.is_closed());
-        let limit =
-            shared.fitting(&mut waiting.iter().flat_map(|it| &it.rows).map(|it| it.value.len()));
+        waiting.retain(|batch| !batch.reply.is_closed());
+
+        let rows = waiting.iter().flat_map(|batch| &batch.rows);
+        let limit = shared.fitting(&mut rows.map(|row| row.value.len()));
+
         let mut keys = BTreeSet::new();
         let count = waiting
             .iter()
             .take_while(|batch| {
-                batch.rows.iter().all(|it| keys.insert(&it.key)) && keys.len() <= limit
+                batch.rows.iter().all(|row| keys.insert(&row.key)) && keys.len() <= limit
             })
             .count();
         (0..count.max(1)).filter_map(|_| waiting.pop_front()).collect()
@@ -147,25 +150,27 @@ impl WriteQueue {
 }
 
 async fn put(shared: &Shared, rows: &[&Row]) -> Outcome {
-    let keys = column(rows, |it| it.key.as_str().as_bytes());
+    let keys = column(rows, |row| row.key.as_str().as_bytes());
     let arguments: &[&dyn Argument] = &[
         &keys,
-        &column(rows, |it| it.expected_stamp.as_deref()),
-        &column(rows, |it| it.expected_revision),
-        &column(rows, |it| it.stamp.as_slice()),
-        &column(rows, |it| it.summary.as_deref()),
-        &column(rows, |it| it.value.as_slice()),
-        &column(rows, |it| Some(it.entity.as_ref()?.kind.as_str())),
-        &column(rows, |it| Some(bigint(it.entity.as_ref()?.json.start))),
-        &column(rows, |it| Some(bigint(it.entity.as_ref()?.json.len()))),
+        &column(rows, |row| row.expected_stamp.as_deref()),
+        &column(rows, |row| row.expected_revision),
+        &column(rows, |row| row.stamp.as_slice()),
+        &column(rows, |row| row.summary.as_deref()),
+        &column(rows, |row| row.value.as_slice()),
+        &column(rows, |row| Some(row.entity.as_ref()?.kind.as_str())),
+        &column(rows, |row| Some(bigint(row.entity.as_ref()?.json.start))),
+        &column(rows, |row| Some(bigint(row.entity.as_ref()?.json.len()))),
     ];
+
     let parse = |reply: &Reply| {
         shared.note_written(reply.get("written")?);
         stored_records(reply, &keys)
     };
     let outcome = request(shared, Intent::Write, "put_v1", arguments, parse).await;
+
     // No member waits for another's checkpoint.
-    if rows.iter().any(|it| it.summary.is_none()) {
+    if rows.iter().any(|row| row.summary.is_none()) {
         shared.store.changed.notify_one();
     }
     outcome
@@ -181,7 +186,7 @@ impl Row {
             stamp: encode(&write.record().stamp),
             summary: summary.as_ref().map(encode),
             value: write.value.clone(),
-            entity: summary.and_then(|it| Entity::of(&it, &write.value)),
+            entity: summary.and_then(|summary| Entity::of(&summary, &write.value)),
         }
     }
 }
@@ -191,7 +196,7 @@ impl Entity {
     fn of(summary: &StateSummary, value: &[u8]) -> Option<Self> {
         let json = summary.state_range(value.len())?;
         let fields = value.get(json.clone())?.strip_prefix(br#"{"entity_format":"#)?;
-        let after_format = fields.splitn(2, |it| *it == b',').nth(1)?;
+        let after_format = fields.splitn(2, |byte| *byte == b',').nth(1)?;
         let kind = summary.kind()?;
         after_format.starts_with(br#""state":"#).then_some(Self { kind, json })
     }

@@ -114,21 +114,21 @@ impl Session<'_> {
         mode: Mode,
     ) -> Result<Vec<CommitOutcome>, StoreError> {
         let mut items: Vec<_> = batch.iter().enumerate().map(Item::new).collect();
-        items.sort_by_key(|it| &it.commit.id);
+        items.sort_by_key(|item| &item.commit.id);
 
         let arguments: &[&dyn Argument] = &[
-            &column(&items, |it| it.commit.id.as_str()),
-            &column(&items, |it| it.commit.kind.as_str()),
-            &column(&items, |it| i64::from(it.commit.shard)),
-            &column(&items, |it| Some(it.expected?.0.cast_signed())),
-            &column(&items, |it| it.epoch),
-            &column(&items, |it| Some(it.tag?.0.cast_signed())),
-            &column(&items, |it| Some(bigint(it.status.due?.as_millis()))),
-            &column(&items, |it| i64::from(it.status.flags)),
-            &column(&items, |it| i64::from(it.status.strikes)),
-            &column(&items, |it| it.value),
-            &column(&items, |it| it.notes),
-            &column(&items, |it| it.commit.hold.map(millis)),
+            &column(&items, |item| item.commit.id.as_str()),
+            &column(&items, |item| item.commit.kind.as_str()),
+            &column(&items, |item| i64::from(item.commit.shard)),
+            &column(&items, |item| Some(item.expected?.0.cast_signed())),
+            &column(&items, |item| item.epoch),
+            &column(&items, |item| Some(item.tag?.0.cast_signed())),
+            &column(&items, |item| Some(bigint(item.status.due?.as_millis()))),
+            &column(&items, |item| i64::from(item.status.flags)),
+            &column(&items, |item| i64::from(item.status.strikes)),
+            &column(&items, |item| item.value),
+            &column(&items, |item| item.notes),
+            &column(&items, |item| item.commit.hold.map(millis)),
             &(mode == Mode::Import),
         ];
         let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
@@ -141,7 +141,7 @@ impl Session<'_> {
         };
 
         let applied: Vec<Option<bool>> = reply.get("applied")?;
-        let mut outcomes: Vec<_> = items.iter().map(|it| it.position).zip(applied).collect();
+        let mut outcomes: Vec<_> = items.iter().map(|item| item.position).zip(applied).collect();
         outcomes.sort_unstable();
         Ok(column(&outcomes, |(_, applied)| {
             applied.map_or(CommitOutcome::Locked, CommitOutcome::from)

@@ -133,7 +133,8 @@ impl Transaction {
         let keys: Vec<&[u8]> = reply.get("keys")?;
         let values: Vec<&[u8]> = reply.get("out_values")?;
 
-        let next = keys.last().map_or(After::Row(String::new()), |it| After::Record(it.to_vec()));
+        let next =
+            keys.last().map_or(After::Row(String::new()), |last| After::Record(last.to_vec()));
         let records = keys.into_iter().zip(values);
         let records = records
             .map(|(key, value)| (Key::new(String::from_utf8_lossy(key)), decode(key, value)));
@@ -181,7 +182,7 @@ impl Transaction {
         let arguments = [scope, arguments].concat();
 
         let schema = &shared.store.config.schema;
-        let parameters: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
+        let parameters: Vec<_> = (1..=arguments.len()).map(|number| format!("${number}")).collect();
         let query = format!("SELECT * FROM \"{schema}\".{function}({})", parameters.join(", "));
         self.run(shared, Request::Statement(&query, &arguments)).await
     }

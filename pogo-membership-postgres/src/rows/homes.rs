@@ -47,8 +47,8 @@ pub(super) async fn decide(
         return Ok(RowResponse::Homes(Vec::new()));
     }
 
-    let kinds = column(wishes, |it| it.kind.as_str());
-    let shards = column(wishes, |it| i64::from(it.shards.get()));
+    let kinds = column(wishes, |home| home.kind.as_str());
+    let shards = column(wishes, |home| i64::from(home.shards.get()));
     let intent = if wishes.is_empty() { Intent::Read } else { Intent::Write };
     request(shared, intent, "homes_v2", &[&kinds, &shards], parse).await.map(RowResponse::Homes)
 }

@@ -33,7 +33,7 @@ impl Session<'_> {
         let limit = &self.limits.loads;
         let ids = ids.get(..limit.get().items.max(2)).unwrap_or(ids);
 
-        let new_tag = new_tag.map(|it| it.0.cast_signed());
+        let new_tag = new_tag.map(|tag| tag.0.cast_signed());
         let arguments: &[&dyn Argument] =
             &[&column(ids, ChildId::as_str), &confirm, &bigint(RESPONSE_BYTES), &new_tag];
         let request = self.call(lane, "load_rows_v2", arguments);
@@ -46,24 +46,26 @@ impl Session<'_> {
 
         let fields = tags.into_iter().zip(holds).zip(statuses(&reply)?.zip(contents(&reply)?));
         let rows = fields.zip(ids).map(|(((tag, held_ms), (status, contents)), id)| LoadedRow {
-            expected: tag.map_or(missing, |it| Expected::Tag(Tag(it.cast_unsigned()))),
+            expected: tag.map_or(missing, |tag| Expected::Tag(Tag(tag.cast_unsigned()))),
             status,
             contents,
-            held_for: held_ms.map(|it| Duration::from_millis(it.unsigned_abs())),
+            held_for: held_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
             is_closed: id.as_str().split_once('/').is_some_and(|(kind, _)| closed.contains(&kind)),
         });
         Ok(RowResponse::Loaded { rows: rows.collect(), now: wall_time(reply.get("time_ms")?) })
     }
 
     pub(super) async fn due(&self, queries: &[DueQuery]) -> Result<RowResponse, StoreError> {
-        let shards = column(queries, |it| bitmap(&it.shards));
+        let shards = column(queries, |query| bitmap(&query.shards));
         let arguments: &[&dyn Argument] = &[
-            &column(queries, |it| it.kind.as_str()),
+            &column(queries, |query| query.kind.as_str()),
             &column(&shards, Vec::as_slice),
-            &column(queries, |it| bigint(it.until.as_millis())),
-            &column(queries, |it| it.after.as_ref().map_or(0, |(due, _)| bigint(due.as_millis()))),
-            &column(queries, |it| it.after.as_ref().map_or("", |(_, id)| id.as_str())),
-            &column(queries, |it| i64::from(it.limit)),
+            &column(queries, |query| bigint(query.until.as_millis())),
+            &column(queries, |query| {
+                query.after.as_ref().map_or(0, |(due, _)| bigint(due.as_millis()))
+            }),
+            &column(queries, |query| query.after.as_ref().map_or("", |(_, id)| id.as_str())),
+            &column(queries, |query| i64::from(query.limit)),
         ];
         let reply = self.call(&self.connection.rows.scans, "due_rows_v2", arguments).await?;
 
@@ -82,7 +84,9 @@ impl Session<'_> {
         if query.prefix.contains('\0') {
             return Ok(RowResponse::Page(Vec::new()));
         }
-        let successor = query.after.as_ref().map(|it| format!("{it}\u{1}")).unwrap_or_default();
+
+        // The range begins after the cursor, and ends with the greatest id that has the prefix.
+        let successor = query.after.as_ref().map(|id| format!("{id}\u{1}")).unwrap_or_default();
         let first = successor.as_str().max(query.prefix.as_str());
         let padding = char::MAX.to_string().repeat(ChildId::MAX_BYTES / char::MAX.len_utf8());
         let last = format!("{}{padding}", query.prefix);
@@ -147,8 +151,8 @@ fn statuses(reply: &Reply) -> Result<impl Iterator<Item = RowStatus>, StoreError
 
     Ok(dues.into_iter().zip(flags).zip(strikes).map(|((due, flags), strikes)| RowStatus {
         due: due.map(wall_time),
-        flags: flags.and_then(|it| it.try_into().ok()).unwrap_or_default(),
-        strikes: strikes.and_then(|it| it.try_into().ok()).unwrap_or_default(),
+        flags: flags.and_then(|flags| flags.try_into().ok()).unwrap_or_default(),
+        strikes: strikes.and_then(|strikes| strikes.try_into().ok()).unwrap_or_default(),
     }))
 }
 

@@ -49,9 +49,10 @@ pub(super) fn take_options(url: &mut BackendUrl, path: &str) -> Result<Config, B
     if !database.is_empty() {
         client.dbname(database);
     }
-    if let Some(options) = url.take("options").filter(|it| !it.is_empty()) {
+    if let Some(options) = url.take("options").filter(|options| !options.is_empty()) {
         client.options(options);
     }
+
     let fallback_name = url.take("fallback_application_name");
     client.application_name(
         url.take("application_name").or(fallback_name).as_deref().unwrap_or("pogo"),
@@ -68,6 +69,7 @@ pub(super) fn take_options(url: &mut BackendUrl, path: &str) -> Result<Config, B
     if let Some(millis) = number(url, "tcp_user_timeout", "ms")? {
         client.tcp_user_timeout(Duration::from_millis(millis.into()));
     }
+
     Ok(client)
 }
 
@@ -81,14 +83,14 @@ fn check_other_parameters(url: &mut BackendUrl) -> Result<(), BackendError> {
     }
 
     for (parameter, values) in FIXED {
-        let choices: Vec<_> = values.iter().map(|it| (*it, ())).collect();
+        let choices: Vec<_> = values.iter().map(|value| (*value, ())).collect();
         url.choice(parameter, &choices)?;
     }
 
     for (parameter, alternative) in UNSUPPORTED {
         // Taking an absent parameter would list it as a supported one.
         let is_present = url.clone().take(parameter).is_some();
-        if is_present && url.take(parameter).is_some_and(|it| !it.is_empty()) {
+        if is_present && url.take(parameter).is_some_and(|value| !value.is_empty()) {
             return Err(setting(&format!(
                 "`{parameter}` is not supported: {alternative}, and remove it or override it with `{parameter}=`"
             )));
@@ -101,7 +103,7 @@ fn seconds(
     url: &mut BackendUrl,
     parameter: &'static str,
 ) -> Result<Option<Duration>, BackendError> {
-    Ok(number(url, parameter, "s")?.map(|it| Duration::from_secs(it.into())))
+    Ok(number(url, parameter, "s")?.map(|count| Duration::from_secs(count.into())))
 }
 
 /// Extracts a whole number, whose unit is optional. Zero or less selects the default.
@@ -110,7 +112,7 @@ fn number(
     parameter: &'static str,
     unit: &str,
 ) -> Result<Option<u32>, BackendError> {
-    let Some(text) = url.take(parameter).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(text) = url.take(parameter).filter(|text| !text.is_empty()) else { return Ok(None) };
 
     match text.strip_suffix(unit).unwrap_or(&text).trim().parse::<i32>() {
         Ok(number) => Ok((number > 0).then_some(number.unsigned_abs())),

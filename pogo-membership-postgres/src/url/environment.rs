@@ -68,9 +68,11 @@ impl Completed {
         let text = with_standard_names(BackendUrl::plain(text));
         let written = BackendUrl::parse(&text)?;
 
-        let requires_tls = environment("PGREQUIRESSL").is_some_and(|it| it.starts_with('1'));
+        let requires_tls = environment("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'));
         let mut inherited = Vec::new();
-        for (variable, parameter) in VARIABLES.into_iter().filter(|it| !specifies(&written, it.1)) {
+        let is_unspecified =
+            |(_, parameter): &(&str, &'static str)| !specifies(&written, parameter);
+        for (variable, parameter) in VARIABLES.into_iter().filter(is_unspecified) {
             if let Some(value) = environment(variable) {
                 inherited.push(Inherited { variable, parameter, value });
             } else if parameter == "sslmode" && requires_tls {
@@ -82,12 +84,10 @@ impl Completed {
             }
         }
 
-        let pairs: Vec<_> = inherited
-            .iter()
-            .map(|it| {
-                format!("{}={}", it.parameter, utf8_percent_encode(&it.value, NON_ALPHANUMERIC))
-            })
-            .collect();
+        let encode_pair = |Inherited { parameter, value, .. }: &Inherited| {
+            format!("{parameter}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
+        };
+        let pairs: Vec<_> = inherited.iter().map(encode_pair).collect();
         let url = BackendUrl::parse(&format!("{text}&{}", pairs.join("&")))?;
         Ok(Self { url, inherited, names_host: specifies(&written, "host") })
     }
@@ -137,7 +137,7 @@ fn with_standard_names(text: &str) -> String {
     };
 
     let pairs: Vec<_> =
-        query.split('&').map(|it| renamed(it).unwrap_or_else(|| it.to_owned())).collect();
+        query.split('&').map(|pair| renamed(pair).unwrap_or_else(|| pair.to_owned())).collect();
     format!("{location}?{}", pairs.join("&"))
 }
 
@@ -151,10 +151,11 @@ fn specifies(url: &BackendUrl, parameter: &'static str) -> bool {
         "host" => !hosts.is_empty(),
         // In libpq, a list of hosts implies a list of ports.
         "port" => {
+            let all_have_ports =
+                |list: String| list.split(',').all(|host| written_port(host).is_some());
             hosts.contains(',')
                 || written_port(hosts).is_some()
-                || value("host")
-                    .is_some_and(|it| it.split(',').all(|it| written_port(it).is_some()))
+                || value("host").is_some_and(all_have_ports)
         }
         "sslmode" => value("ssl").is_some(),
         _ => false,

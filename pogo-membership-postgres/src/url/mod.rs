@@ -97,7 +97,7 @@ impl<'a> Parts<'a> {
 }
 
 fn parse(text: &str) -> Result<UrlSettings<PostgresConfig>, BackendError> {
-    parse_in(text, &|name| env::var(name).ok().filter(|it| !it.is_empty()))
+    parse_in(text, &|name| env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
 fn parse_in(
@@ -105,7 +105,8 @@ fn parse_in(
     environment: Environment<'_>,
 ) -> Result<UrlSettings<PostgresConfig>, BackendError> {
     let completed = Completed::new(text, environment)?;
-    let settings = read(completed.url.clone(), environment).map_err(|it| completed.explain(it))?;
+    let settings =
+        read(completed.url.clone(), environment).map_err(|error| completed.explain(error))?;
 
     completed.check_destination(&settings.config.user())?;
     Ok(settings)
@@ -130,13 +131,13 @@ fn read(
     let mut client = client::take_options(&mut url, database)?;
     let connect_timeout = client::take_connect_timeout(&mut url)?;
     let addresses = take_addresses(&mut url, hosts);
-    let uses_tcp = addresses.iter().flatten().any(|it| !it.is_unix_socket());
+    let uses_tcp = addresses.iter().flatten().any(|address| !address.is_unix_socket());
     let tls = TlsUrl::take(&mut url, &mut client, uses_tcp)?;
     let user = url.take("user");
     let password_file = url.take("password_file");
 
     let cluster = ClusterName::new(url.take("cluster").as_deref().unwrap_or(DEFAULT_CLUSTER))?;
-    let schema = url.take("schema").map(|it| it.parse()).transpose()?.unwrap_or_default();
+    let schema = url.take("schema").map(|name| name.parse()).transpose()?.unwrap_or_default();
     let (name, naming) = url.member()?;
     let ttl = url.seconds("ttl")?.unwrap_or(DEFAULT_TTL);
     let is_new_store = url.choice("new", &[("yes", ())])?.is_some();
@@ -177,7 +178,7 @@ fn login(
 ) -> Result<Reloading<(String, String)>, BackendError> {
     let (name, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
     let first =
-        |values: [Option<String>; 3]| values.into_iter().flatten().find(|it| !it.is_empty());
+        |values: [Option<String>; 3]| values.into_iter().flatten().find(|value| !value.is_empty());
 
     let user = first([user, Some(percent_decode(name)?), variable("PGUSER")])
         .or_else(|| whoami::username().ok())
@@ -188,6 +189,7 @@ fn login(
     {
         return Ok(login);
     }
+
     let password =
         first([Some(percent_decode(password)?), variable(PASSWORD), variable("PGPASSWORD")]);
     Ok(Reloading::fixed((user, password.unwrap_or_default())))
