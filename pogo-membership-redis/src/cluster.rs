@@ -31,10 +31,12 @@ pub(crate) async fn track_nodes(config: &RedisConfig, connection: &Connection) -
 fn nodes(reply: Value) -> Result<Vec<Address>, Failure> {
     let mut ranges = Reply::of(reply)?;
     let mut nodes = Vec::new();
+
     while let Some(range) = ranges.next() {
         let mut range = Reply::of(range)?;
         let _first_slot = range.number()?;
         let _last_slot = range.number()?;
+
         while let Some(node) = range.next() {
             let mut node = Reply::of(node)?;
             // A node may not know its own address.

@@ -90,6 +90,7 @@ impl RedisConfig {
         if addresses.is_empty() {
             return Err(RedisConfigError::NoServer);
         }
+
         Ok(Self {
             addresses,
             discovered: Discovered::default(),

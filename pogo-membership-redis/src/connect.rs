@@ -79,6 +79,7 @@ impl Connection {
         };
         let connection =
             Box::pin(Self::dial(config, address, credentials.as_ref(), config.database)).await?;
+
         // This script fails on a read-only replica, and on a cluster node that does not own the keys.
         connection.run(&READ_GENERATION, keys, [b"0"]).await?;
         // A writable replica acknowledges writes that the primary never gets.
@@ -97,6 +98,7 @@ impl Connection {
         let request_timeout = config.request_timeout();
         let user = credentials.map(|(user, _)| user.clone());
         let stream = transport::open(config, address).await?;
+
         let login = login(credentials).set_db(database.into());
         let settings = AsyncConnectionConfig::new().set_response_timeout(None);
         let opening = MultiplexedConnection::new_with_config(&login, stream, settings);
@@ -104,6 +106,7 @@ impl Connection {
             .await
             .map_err(|_late| Failure::TimedOut(request_timeout))?
             .map_err(|error| Failure::of(&error, user.as_deref()))?;
+
         Ok(Self {
             client,
             _driver: AbortOnDropHandle::new(tokio::spawn(driver)),
@@ -130,10 +133,12 @@ impl Connection {
         for argument in arguments {
             call.arg(argument.as_ref());
         }
+
         let mut connection = self.client.clone();
         let reply =
             timeout(self.request_timeout, call.invoke_async::<Value>(&mut connection)).await;
         let mut reply = Reply::of(self.classify_reply(reply, self.request_timeout)?)?;
+
         match reply.text()?.as_deref() {
             Some("ok") => Ok(reply),
             Some("life" | "gone") => Err(Failure::Gone),

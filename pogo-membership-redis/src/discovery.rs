@@ -82,6 +82,7 @@ pub(crate) async fn connect(
     let mut addresses: Vec<_> = known_addresses(config).into_iter().enumerate().collect();
     let first = from % addresses.len();
     addresses.rotate_left(first);
+
     let mut waiting = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut errors = Vec::new();
@@ -90,6 +91,7 @@ pub(crate) async fn connect(
             attempts
                 .push(async move { (index, connect_via(config, &address, keys).await, address) });
         }
+
         match timeout(HEAD_START, attempts.next()).await {
             Ok(Some((index, Ok(mut connection), _))) => {
                 connection.index = index;
@@ -123,6 +125,7 @@ async fn connect_via(
     keys: &Keys,
 ) -> Result<Connection, Failure> {
     let connection = follow_redirects(config, entry, keys).await?;
+
     if !config.addresses.contains(entry) {
         // An unrelated server may have taken over the address. It must not count as a wiped store.
         let generation =
@@ -131,6 +134,7 @@ async fn connect_via(
             return Err(Failure::Broken("the server has no data of this cluster".to_owned()));
         }
     }
+
     if connection.address != *entry {
         config
             .discovered
@@ -159,6 +163,7 @@ async fn follow_redirects(
             result => return result,
         }
     }
+
     let reason = "too many Redis Cluster redirects: check the cluster's slot assignment";
     Err(Failure::Broken(reason.to_owned()))
 }

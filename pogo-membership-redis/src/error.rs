@@ -54,12 +54,14 @@ impl Failure {
         if let Some((node, _)) = error.redirect_node() {
             return Self::Moved(node.to_owned());
         }
+
         let text = match (error.code(), error.detail()) {
             (Some(code), Some(detail)) => format!("{code} {detail}"),
             _ => error.to_string(),
         };
         let who = user.map_or_else(|| "this member".to_owned(), |user| format!("user {user:?}"));
         let mentions = |part: &str| text.contains(part);
+
         if mentions("NOPERM") {
             return Self::Denied(format!(
                 "{who} lacks a required permission ({text}): see docs/backends/redis.md for the `ACL SETUSER` command"
@@ -97,6 +99,7 @@ impl Failure {
                  POGO_REDIS_PASSWORD"
             ));
         }
+
         Self::of_state(&text).unwrap_or_else(|| {
             if error.code().is_some() {
                 Self::Refused(text)

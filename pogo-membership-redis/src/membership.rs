@@ -101,13 +101,16 @@ impl Membership for RedisMembership {
         let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
+
         let mut store = Store::new(&self.config, &join.cluster, &join.scope)?;
         let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let connection = Connection::open(&self.config, from, &store.keys).await?;
         connection.failover.check_writable()?;
+
         let server = Server::of(&connection).await?;
         *lock(&self.durability) = server.durability;
         store.is_cluster |= server.is_cluster;
+
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await
     }

@@ -40,9 +40,12 @@ pub(crate) struct Usage {
 /// Returns the use of the limit that is nearer, or `None` if there is no limit.
 pub(crate) fn storage(shared: &Shared) -> Option<Storage> {
     let quota = shared.store.config.quota_bytes.unwrap_or(DEFAULT_BYTES);
-    let records = shared.sizes.total().map(|it| Storage::new(it, quota).with_advice(KEY_ADVICE));
+    let records =
+        shared.sizes.total().map(|total| Storage::new(total, quota).with_advice(KEY_ADVICE));
     let memory = *lock(&shared.store.usage.memory);
-    let share = |it: &Storage| it.used_bytes.saturating_mul(1_000).checked_div(it.quota_bytes);
+    let share = |storage: &Storage| {
+        storage.used_bytes.saturating_mul(1_000).checked_div(storage.quota_bytes)
+    };
     records.into_iter().chain(memory).max_by_key(share)
 }
 
@@ -55,32 +58,42 @@ pub(crate) async fn monitor(
     loop {
         let memory = measure_memory(connection).await?;
         *lock(&usage.memory) = memory;
+
         let warning = storage(shared).and_then(Storage::warning);
         let was_filling = usage.is_filling.swap(warning.is_some(), Ordering::Relaxed);
         if let Some(warning) = warning.filter(|_| !was_filling) {
             tracing::warn!(target: LOG, "{warning}");
         }
+
         sleep(MEASUREMENT_INTERVAL).await;
     }
 }
 
 async fn measure_memory(connection: &Connection) -> Result<Option<Storage>, Failure> {
     let memory = info(connection, Some("memory")).await?.unwrap_or_default();
-    let number = |name| field(&memory, name).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+    let number =
+        |name| field(&memory, name).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
     let limit = number("maxmemory");
     let used = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
+
     if limit == 0 {
         return Ok(None);
     }
+
     // A cache stays at its limit, and evicts keys instead of rejecting writes.
     let is_cache = field(&memory, "maxmemory_policy") != Some("noeviction")
-        && info(connection, Some("keyspace")).await?.is_some_and(|it| most_keys_expire(&it));
+        && info(connection, Some("keyspace"))
+            .await?
+            .is_some_and(|keyspace| most_keys_expire(&keyspace));
     Ok((!is_cache).then(|| Storage::new(used, limit).with_advice(MEMORY_ADVICE)))
 }
 
 fn most_keys_expire(keyspace: &str) -> bool {
     let total = |name: &str| -> u64 {
-        keyspace.split([':', ',']).filter_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).sum()
+        keyspace
+            .split([':', ','])
+            .filter_map(|part| part.strip_prefix(name)?.parse::<u64>().ok())
+            .sum()
     };
     total("expires=") > total("keys=") / 2
 }

@@ -65,6 +65,7 @@ impl Reader {
             let whole = self.query(cmd("HGET").arg(self.keys.shared()).arg(key.as_str())).await?;
             start = bytes(whole)?.unwrap_or_default();
         }
+
         Ok(record(key, &start).map(|(revision, record)| (revision, FeedRecord::of(key, record))))
     }
 }
@@ -73,7 +74,7 @@ impl Reader {
 impl LogReader for Reader {
     async fn members(&self) -> Result<(i64, Vec<Vec<u8>>), StoreError> {
         let entry = self.query(cmd("HGET").arg(&self.keys.script_keys[2]).arg("seq")).await?;
-        let entry = bytes(entry)?.and_then(|it| String::from_utf8(it).ok()?.parse().ok());
+        let entry = bytes(entry)?.and_then(|text| String::from_utf8(text).ok()?.parse().ok());
         let members = pairs(self.query(cmd("HGETALL").arg(self.keys.members())).await?)?;
         Ok((entry.unwrap_or_default(), members.into_iter().map(|(_, value)| value).collect()))
     }
@@ -89,9 +90,10 @@ impl LogReader for Reader {
     ) -> Result<SnapshotPage, StoreError> {
         let arguments = [cursor.unwrap_or_else(|| b"0".to_vec()), limit.to_string().into_bytes()];
         let mut reply = self.connection.run(&SCAN, &self.keys, arguments).await?;
-        let next = reply.bytes()?.filter(|it| it != b"0");
+        let next = reply.bytes()?.filter(|cursor| cursor != b"0");
         let newest = reply.number()?;
         let stored = usize::try_from(reply.number()?).unwrap_or_default();
+
         let mut records = Vec::new();
         let mut sent = 0;
         while let Some(key) = reply.bytes()? {
@@ -120,11 +122,13 @@ impl LogReader for Reader {
         if let Some(pause) = self.pause {
             sleep(pause).await;
         }
+
         let mut command = cmd("XREAD");
         command.arg("COUNT").arg(limit).arg("BLOCK").arg(BLOCK_FOR.as_millis().to_string());
         command.arg("STREAMS").arg(self.keys.log()).arg(format!("{after}-2"));
-        let entries =
-            parse_entries(only_stream(self.connection.query(&command, BLOCK_FOR).await?)?)?;
+        let reply = self.connection.query(&command, BLOCK_FOR).await?;
+        let entries = parse_entries(only_stream(reply)?)?;
+
         let is_routine = entries.len() < limit && entries.iter().all(Entry::is_routine);
         self.pause = self.pacing.after_read(Instant::now(), is_routine);
         Ok(entries)
@@ -140,6 +144,7 @@ fn parse_entries(reply: Value) -> Result<Vec<Entry>, Failure> {
         let number = id.split('-').next().and_then(|number| number.parse().ok());
         let mut fields = pairs(entry.next().unwrap_or_default())?.into_iter();
         let label = fields.next().map(|(_, label)| String::from_utf8_lossy(&label).into_owned());
+
         entries.push(Entry {
             number: number.unwrap_or_default(),
             label: label.unwrap_or_default(),

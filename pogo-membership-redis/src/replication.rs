@@ -30,11 +30,13 @@ pub(crate) async fn barrier(
     if required == 0 {
         return Ok(());
     }
+
     let within = config.request_timeout();
     let keys = keys.script_keys.as_slice();
     let mut commands = pipe();
     commands.cmd("EVAL").arg(include_str!("scripts/barrier.lua")).arg(keys.len()).arg(keys);
     commands.cmd("WAIT").arg(required).arg(within.as_millis().to_string());
+
     let mut replies = connection.pipeline(&commands, within).await.map_err(|failure| {
         if let Failure::Denied(reason) = failure {
             return Failure::Denied(format!("`replicas={required}` needs `+wait`, but {reason}"));
@@ -50,6 +52,7 @@ pub(crate) async fn barrier(
         }
         failure
     })?;
+
     let _barriers = replies.number()?;
     let count = replies.number()?;
     if count < i64::from(required) {
@@ -83,12 +86,14 @@ pub(crate) async fn shared_barrier(shared: &Shared, main: &Connection) -> Result
     if shared.store.config.replicas == 0 {
         return Ok(());
     }
+
     // A barrier that has already started may precede the caller's write.
     let needed = main.barriers.started.load(Ordering::SeqCst);
     let mut state = main.barriers.state.lock().await;
     if let Some((_, result)) = state.last.as_ref().filter(|(number, _)| *number >= needed) {
         return result.clone();
     }
+
     let number = main.barriers.started.fetch_add(1, Ordering::SeqCst);
     let result = state.send(shared, main).await;
     state.last = Some((number, result.clone()));
@@ -113,11 +118,13 @@ pub(crate) async fn open_beside(shared: &Shared, main: &Connection) -> Result<Co
     if shared.store.config.replicas == 0 {
         return Ok(other);
     }
+
     let _probing = main.barriers.probing.lock().await;
     let name = shared.me.name.as_str().as_bytes();
     let nonce = shared.store.next_label();
     main.run(&PROBE, &shared.store.keys, [name, nonce.as_slice()]).await?;
     let stored = other.run(&PROBE, &shared.store.keys, [name, b"".as_slice()]).await?.bytes()?;
+
     if stored != Some(nonce) {
         return Err(Failure::Broken(format!("{} now leads to another primary", main.address)));
     }
@@ -131,9 +138,11 @@ pub(crate) async fn replicated<T>(
 ) -> Result<T, MembershipError> {
     let (main, id) = shared.link.connection()?;
     let outcome = write.await?;
+
     if !shared.link.connection().is_ok_and(|(_, current)| current == id) {
         return Err(ambiguous("the connection failed before the replicas acknowledged the write"));
     }
+
     if let Err(failure) = Box::pin(shared_barrier(shared, &main)).await {
         let failure = StoreError::from(failure);
         shared.note_failure(id, &failure);

@@ -41,7 +41,7 @@ impl Reply {
 
     pub(crate) fn text(&mut self) -> Result<Option<String>, Failure> {
         let bytes = self.bytes()?;
-        bytes.map(|bytes| String::from_utf8(bytes).map_err(|it| unexpected(&it))).transpose()
+        bytes.map(|bytes| String::from_utf8(bytes).map_err(|error| unexpected(&error))).transpose()
     }
 }
 

@@ -69,6 +69,7 @@ impl SessionRequests for Store {
                 Servers::Plain | Servers::Cluster => track_nodes(config, connection).await,
             }
         };
+
         tokio::select! {
             failure = topology => failure.into(),
             Err(failure) = quota::monitor(shared, connection) => failure.into(),
@@ -192,7 +193,8 @@ impl SessionRequests for Store {
         shared: &Shared,
         writes: &[&mut Write<'_>],
     ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
-        let kind = if writes.iter().all(|it| is_removal(it.record())) { "removals" } else { "" };
+        let kind =
+            if writes.iter().all(|write| is_removal(write.record())) { "removals" } else { "" };
         let mut arguments = vec![kind.into(), shared.store.next_label()];
         for write in writes {
             let condition = match (write.expected_prefix(), write.revision()) {
@@ -200,13 +202,16 @@ impl SessionRequests for Store {
                 (None, 0) => Vec::new(),
                 (None, revision) => format!("r{revision:016x}").into_bytes(),
             };
-            let summary = StateSummary::of(write.key(), write.record()).map(|it| encode(&it));
+            let summary =
+                StateSummary::of(write.key(), write.record()).map(|summary| encode(&summary));
             let key = write.key().as_str().as_bytes().to_vec();
             arguments.extend([key, condition, write.value.clone(), summary.unwrap_or_default()]);
         }
+
         let size = BatchSize::of(writes.iter().map(|write| write.value.len()));
         let put = change(shared, &PUT, arguments, size.bytes);
         let mut reply = shared.limits.writes.measure(size, put).await?;
+
         let mut refused = Vec::with_capacity(writes.len());
         for write in writes {
             refused.push(match reply.next() {
@@ -253,7 +258,8 @@ impl SessionRequests for Store {
         command.arg(shared.store.keys.shared()).arg(cursor.unwrap_or(b"0")).arg("COUNT").arg(limit);
         let mut reply =
             Reply::of(query(shared, &command, PAGE_BYTES).await?).map_err(read_error)?;
-        let next = reply.bytes().map_err(read_error)?.filter(|it| it != b"0");
+
+        let next = reply.bytes().map_err(read_error)?.filter(|cursor| cursor != b"0");
         let found = pairs(reply.next().unwrap_or_default()).map_err(read_error)?;
         Ok(DumpScan {
             records: found.iter().map(|(key, value)| dumped(key, Some(value))).collect(),
@@ -267,15 +273,18 @@ impl SessionRequests for Store {
         from: Option<LogPosition>,
     ) -> Result<Option<Reread>, MembershipError> {
         let from = from.unwrap_or(LogPosition { entry: -1, fields: 0 });
-        let arguments = [from.entry, from.fields].map(|it| it.to_string().into_bytes());
+        let arguments = [from.entry, from.fields].map(|number| number.to_string().into_bytes());
         let mut reply = run(shared, &REREAD, arguments.into(), PAGE_BYTES, Intent::Read).await?;
+
         let entry = reply.number().map_err(read_error)?;
         let fields = reply.number().map_err(read_error)?;
         let behind = reply.number().map_err(read_error)?;
+
         let mut records = Vec::new();
         while let Some(key) = reply.bytes().map_err(read_error)? {
             records.push(dumped(&key, reply.bytes().map_err(read_error)?.as_deref()));
         }
+
         let position = LogPosition { entry, fields };
         Ok((behind >= 0).then_some(Reread { records, position, is_complete: behind == 0 }))
     }
@@ -296,6 +305,7 @@ async fn free_claims(shared: &Shared, connection: &Connection) {
     let Store { config, keys, .. } = &shared.store;
     let until = Instant::now() + config.request_timeout();
     let ttl = config.ttl_millis();
+
     for _ in 0..MAX_RELEASE_BATCHES {
         let result =
             connection.run(&LOOKUP_MEMBER, keys, [shared.me.name.as_str(), &ttl, ""]).await;

@@ -91,6 +91,7 @@ pub(crate) async fn connect(
     views.retain(|view| view.epoch == epoch);
     let is_promoting = views.iter().any(|view| view.is_promoting);
     views.dedup_by(|a, b| a.primary == b.primary);
+
     let mut errors = Vec::new();
     for (index, view) in views.iter().enumerate() {
         match Connection::open_primary(config, &view.primary, keys).await {
@@ -119,6 +120,7 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
             (index, query.await, address)
         });
     }
+
     let mut views = Vec::new();
     let mut sentinels = Vec::new();
     let mut errors = Vec::new();
@@ -139,6 +141,7 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
             Ok(None) | Err(_) => break,
         }
     }
+
     config.discovered.replace_sentinel_ids(ids);
     config.discovered.replace(sentinels);
     Ok(views)
@@ -164,12 +167,14 @@ pub(crate) async fn wait_for_failover(
         for address in known_addresses(config) {
             watches.push(watch(config, address, master, connection));
         }
+
         let refresh = Box::pin(async {
             sleep(REFRESH_INTERVAL).await;
             if let Err(error) = survey(config, master).await {
                 tracing::warn!(target: LOG, %error, "no sentinel responds, so this member cannot follow a failover");
             }
         });
+
         tokio::select! {
             Some(primary) = watches.next() => {
                 return Failure::Broken(format!("Sentinel has made {primary} the primary"));
@@ -194,15 +199,16 @@ async fn watch(
                 timeout(config.request_timeout(), subscribe(config, &address)).await.ok().flatten();
             while let Ok(view) = sentinel.view().await {
                 if view.primary == connection.address {
-                    if view.is_promoting && previous.is_none_or(|it| !it.is_promoting) {
+                    if view.is_promoting && previous.is_none_or(|before| !before.is_promoting) {
                         connection.failover.pause_writes();
                     }
                 // Ignore a sentinel that has yet to learn of the last failover.
                 } else if view.epoch > connection.failover.epoch
-                    || previous.is_some_and(|it| it.primary != view.primary)
+                    || previous.is_some_and(|before| before.primary != view.primary)
                 {
                     return view.primary;
                 }
+
                 previous = Some(view);
                 tokio::select! {
                     () = next_event(events.as_mut()) => {}
@@ -254,6 +260,7 @@ impl<'a> Sentinel<'a> {
         let connection = Box::pin(Connection::dial(config, address, credentials, 0)).await?;
         let mut sentinel = Self { connection, master, peers: Peers::default() };
         sentinel.peers = sentinel.query_peers().await?;
+
         if !config.addresses.contains(address)
             && !config.discovered.has_any_sentinel(&sentinel.peers.ids)
         {
@@ -279,7 +286,9 @@ impl<'a> Sentinel<'a> {
                 self.connection.address, self.master
             ))
         })?;
-        let epoch = state.get("config-epoch").and_then(|it| it.parse().ok()).unwrap_or_default();
+
+        let epoch =
+            state.get("config-epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
         let is_promoting = state
             .get("failover-state")
             .is_some_and(|step| !["reconf_slaves", "update_config"].contains(&step.as_str()));
@@ -292,6 +301,7 @@ impl<'a> Sentinel<'a> {
         if let Value::BulkString(id) = own_id {
             peers.ids.insert(String::from_utf8_lossy(&id).into_owned());
         }
+
         let mut reply =
             Reply::of(self.connection.query_optional(&self.command("sentinels")).await?)?;
         while let Some(peer) = reply.next() {

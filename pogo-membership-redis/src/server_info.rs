@@ -49,6 +49,7 @@ impl Server {
             );
             return Ok(Self::default());
         };
+
         let field = |name: &str| field(info, name);
         if let Some(version) = field("redis_version") {
             let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
@@ -58,6 +59,7 @@ impl Server {
                 )));
             }
         }
+
         // The `volatile-*` policies evict only keys with a TTL, on which Pogo does not depend.
         let is_safe = |policy: &str| policy == "noeviction" || policy.starts_with("volatile-");
         if let Some(policy) = field("maxmemory_policy").filter(|policy| !is_safe(policy))
@@ -68,6 +70,7 @@ impl Server {
                  and children: set `maxmemory-policy noeviction` or `volatile-lru`"
             )));
         }
+
         let durability = field("aof_enabled").map(|aof| match aof {
             "1" => Durability::Disk,
             _ => Durability::Server,
@@ -85,7 +88,7 @@ pub(crate) async fn info(
     if let Value::VerbatimString { text, .. } = reply {
         return Ok(Some(text));
     }
-    Ok(bytes(reply)?.and_then(|it| String::from_utf8(it).ok()))
+    Ok(bytes(reply)?.and_then(|text| String::from_utf8(text).ok()))
 }
 
 /// Returns whether the server says that it is a replica.
@@ -93,6 +96,7 @@ pub(crate) async fn is_replica(connection: &Connection) -> Result<bool, Failure>
     if let Some(role) = Reply::of(connection.query_optional(&cmd("ROLE")).await?)?.text()? {
         return Ok(role != "master");
     }
+
     // Every user may run this command, but some proxies lack it.
     let mut properties = Reply::of(connection.query_optional(cmd("HELLO").arg(2)).await?)?;
     while let Some(name) = properties.text()? {
@@ -133,6 +137,7 @@ impl ServerTraffic {
         let keys = Keys::new(cluster, &Scope::new("any")?);
         let connection = Connection::open(config, 0, &keys).await?;
         let info = info(&connection, None).await.map_err(read_error)?.unwrap_or_default();
+
         let count = |name: &str| field(&info, name)?.parse().ok();
         let received = count("total_net_input_bytes");
         let sent = count("total_net_output_bytes");

@@ -120,7 +120,7 @@ impl LogStore for Store {
         tries: u32,
     ) -> Result<Connection, MembershipError> {
         let tries = usize::try_from(tries).unwrap_or_default();
-        let from = failed.map_or(0, |it| it.index).wrapping_add(tries);
+        let from = failed.map_or(0, |connection| connection.index).wrapping_add(tries);
         Connection::open(&self.config, from, &self.keys).await
     }
 
@@ -142,11 +142,13 @@ impl LogStore for Store {
         let seen = known.witnesses.seen.as_ref();
         arguments.extend(own.map(|(name, _)| [b"last:", name.as_slice()].concat()));
         arguments.extend(seen.map(|(key, _)| [b"/", key.as_slice()].concat()));
+
         let mut reply = connection.run(&READ_GENERATION, &self.keys, arguments).await?;
         let generation = reply.bytes()?.unwrap_or_default();
         let newest = reply.number()?;
         let label = reply.text()?;
-        let mut next_revision = || reply.text().map(|it| i64::from_str_radix(&it?, 16).ok());
+
+        let mut next_revision = || reply.text().map(|hex| i64::from_str_radix(&hex?, 16).ok());
         let mut lacks_witness = false;
         // Only a missing shared record proves data loss. A `last:` key is deleted after a day.
         if let Some((_, entry)) = own {
@@ -195,12 +197,13 @@ impl LogStore for Store {
         };
         let arguments = [name.to_string(), self.config.ttl_millis(), action.to_owned(), session];
         let mut reply = connection.run(&LOOKUP_MEMBER, &self.keys, arguments).await?;
+
         let _sessions_with_claims = reply.number()?;
         let registration = reply.bytes()?;
         let lease = reply.text()?.unwrap_or_default();
         let last = reply.text()?.and_then(|last| u64::from_str_radix(last.get(16..)?, 16).ok());
         Ok(NameState {
-            holder: registration.and_then(|it| Holder::new(&it, lease)),
+            holder: registration.and_then(|stored| Holder::new(&stored, lease)),
             last: last.map(Incarnation::new),
         })
     }
@@ -225,7 +228,8 @@ impl LogStore for Store {
     ) -> Result<Heartbeat, StoreError> {
         let mut arguments = session_args(caller);
         arguments.push(self.config.ttl_millis().into_bytes());
-        arguments.extend(read_up_to.map(|it| it.to_string().into_bytes()));
+        arguments.extend(read_up_to.map(|entry| entry.to_string().into_bytes()));
+
         let mut reply = connection.run(&RENEW_LEASE, &self.keys, arguments).await?;
         let newest = reply.number()?;
         let has_orphaned_claims = reply.number()? > 0;

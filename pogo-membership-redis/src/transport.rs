@@ -48,15 +48,18 @@ pub(crate) async fn open(
     } else {
         Verification::FullOrPinned
     };
+
     let name = tls.domain.as_ref().unwrap_or(&address.host);
     let name = ServerName::try_from(name.clone()).map_err(|_invalid| {
         Failure::Misconfigured(format!("{name:?} is not a valid TLS server name: set `domain`"))
     })?;
+
     let build =
         move || client_config(&tls, TlsParameters::STANDARD, verification, default_provider);
     let client = spawn_blocking(build).await.map_err(|error| failure(error.into()))?;
     // The error is retryable, because files can be inconsistent during a rotation.
     let connector = TlsConnector::from(Arc::new(client.map_err(Failure::Broken)?));
+
     match timeout(within, Box::pin(connector.connect(name, stream))).await {
         Ok(stream) => Ok(Box::new(stream.map_err(failure)?)),
         // A plaintext server treats the handshake as an incomplete command and waits.

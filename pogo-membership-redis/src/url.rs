@@ -86,9 +86,10 @@ struct Location {
 impl Location {
     fn resolve(self, scheme: &str) -> Result<(u16, ClusterName), BackendError> {
         let path = self.path.as_str();
-        let database = self.database.map(|it| it.parse::<u16>()).transpose();
+        let database = self.database.map(|text| text.parse::<u16>()).transpose();
         let database = database
             .map_err(|_invalid| setting(scheme, "invalid `db`: expected a number, as in `db=2`"))?;
+
         let (database, cluster) = match (database_number(path), database, self.cluster.as_deref()) {
             (Some(one), Some(other), _) if one != other => {
                 let why = format!("conflicting databases {one} and {other}: give one number");
@@ -117,7 +118,7 @@ impl Location {
 }
 
 fn database_number(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|_| text.len() <= 4 && text.bytes().all(|it| it.is_ascii_digit()))
+    text.parse().ok().filter(|_| text.len() <= 4 && text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 /// Returns a message if `path` could be either a cluster name, or a database and a cluster name.
@@ -145,6 +146,7 @@ fn credentials(
     let Some(userinfo) = userinfo else {
         return login.or_as("default", PASSWORD).reloading(scheme, PASSWORD);
     };
+
     let has_other_password = file.is_some() || variable(PASSWORD).is_some();
     let (user, password) = match userinfo.split_once(':') {
         Some(both) => both,
@@ -156,15 +158,18 @@ fn credentials(
         // `redis-cli` also reads this as a password.
         None => ("", userinfo),
     };
+
     if password.is_empty() {
         let why = "the password before `@` is missing: write `USER:PASSWORD@`, or preferably set `user` and \
                    `password_file`";
         return Err(setting(scheme, why));
     }
+
     // A complete login in the parameters takes precedence.
     if has_other_password && let Some(login) = login.reloading(scheme, PASSWORD)? {
         return Ok(Some(login));
     }
+
     let user = match (percent_decode(user)?, user_parameter) {
         (user, other) if user.is_empty() => other.unwrap_or_else(|| "default".to_owned()),
         (user, Some(other)) if user != other => {
@@ -194,6 +199,7 @@ fn with_tls(
         files.refuse(scheme, &encrypted)?;
         return Ok(config);
     }
+
     let tls = files.clone().read_or_trust(scheme)?;
     if verify == Some(false) {
         if tls.ca.is_some() {
@@ -201,6 +207,7 @@ fn with_tls(
         }
         config = config.danger_skip_verification();
     }
+
     config.tls = Some(files.reloading(tls));
     Ok(config)
 }
@@ -221,6 +228,7 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
             return Err(BackendError::UnknownScheme { scheme, known });
         }
     };
+
     if master.is_some() && !matches!(servers, Servers::Sentinels { .. }) {
         return Err(setting(scheme, "`master` applies only to Sentinel: use `redis+sentinel://`"));
     }
@@ -230,7 +238,7 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
 fn replicas(url: &mut BackendUrl) -> Result<u16, BackendError> {
     let why = "invalid `replicas`: expected a number from 0 to 65535, as in `replicas=1`";
     url.take("replicas")
-        .map_or(Ok(0), |it| it.parse())
+        .map_or(Ok(0), |text| text.parse())
         .map_err(|_invalid| setting(url.scheme(), why))
 }
 
@@ -238,7 +246,7 @@ fn replicas(url: &mut BackendUrl) -> Result<u16, BackendError> {
 fn has_fragment(url: &str) -> bool {
     let url = BackendUrl::plain(url);
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
-    let mut parameters = query.split('&').filter_map(|it| it.split_once('='));
+    let mut parameters = query.split('&').filter_map(|pair| pair.split_once('='));
     address.rsplit('@').next().is_some_and(|location| location.contains('#'))
         || parameters.any(|(name, value)| name.trim() == "cluster" && value.contains('#'))
         || query.ends_with("#insecure")
@@ -252,6 +260,7 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
                    or `%23` for a `#` in a name";
         return Err(setting(&scheme, why));
     }
+
     let servers = servers(&scheme, url.take("master").as_deref())?;
     let original = url.clone();
     let rest = original.rest();
@@ -260,6 +269,7 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
     let path = percent_decode(path.trim_end_matches('/'))?;
     let location = Location { path, cluster: url.take("cluster"), database: url.take("db") };
+
     let (name, naming) = url.member()?;
     let ttl = url.seconds("ttl")?;
     let new = url.choice("new", &[("yes", true)])?;
@@ -279,24 +289,29 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     if config.servers == Servers::Cluster && database != 0 {
         return Err(setting(&scheme, "Redis Cluster supports only database 0"));
     }
+
     config = config.database(database).replicas(replicas);
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }
+
     config.credentials = credentials(original.clone(), userinfo, login)?;
     if let Some(password) = variable(SENTINEL_PASSWORD) {
         config = config.sentinel_credentials("default", password);
     }
+
     config = with_tls(config, &scheme, files, verify)?;
     config.accepts_best_effort_claims = accepts_claims == Some(true);
     config.quota_bytes =
-        quota.map(|it| parse_quota(&it)).transpose().map_err(|why| setting(&scheme, &why))?;
+        quota.map(|text| parse_quota(&text)).transpose().map_err(|why| setting(&scheme, &why))?;
+
     if new == Some(true) {
         config = config.new_store();
     }
     if let Some(calls) = calls.read(&scheme)? {
         config = config.calls(calls);
     }
+
     Ok(UrlSettings { config, cluster, name, naming })
 }
 
