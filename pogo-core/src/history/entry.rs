@@ -100,13 +100,15 @@ impl Entry {
         let (record, mut rest) = StateRecord::split(value)?;
         let (content, mut history) =
             take_trailer(&mut rest)?.unwrap_or_else(|| legacy_history(&record, version));
+
         let extension: Option<Extension> = take_trailer(&mut rest)?;
-        if let Some(position) = extension.as_ref().and_then(|it| it.completion) {
+        if let Some(position) = extension.as_ref().and_then(|extension| extension.completion) {
             history.position = position;
             history.is_completion = true;
         }
-        let alarm = extension.map(|it| it.alarm);
-        let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
+
+        let alarm = extension.map(|extension| extension.alarm);
+        let recipient = record.absorb_by.filter(|boot| *boot != NO_RECIPIENT);
         let value = Some(value.clone());
         Ok((Self { version, kind: record.kind, content, history, alarm, value }, recipient))
     }
@@ -143,7 +145,8 @@ impl Entry {
     /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
     pub(crate) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
         let value = self.state_record(self.state()?, Some(recipient)).pack().ok()?;
-        Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))
+        let version = Version::of(self.version.hlc, self.version.author, Some(&value));
+        Some(record_of(version, value))
     }
 
     fn state_record(&self, state: Bytes, recipient: Option<BootId>) -> StateRecord {
@@ -167,7 +170,7 @@ impl Entry {
 
     /// Returns whether a run in this history has set or removed the alarm. A completion removes it.
     pub(crate) fn has_alarm_change(&self) -> bool {
-        self.alarm.is_some_and(|it| it.changed > 0)
+        self.alarm.is_some_and(|alarm| alarm.changed > 0)
     }
 
     /// Returns whether a start would lose something without this entry.
@@ -206,14 +209,15 @@ impl Entry {
         {
             return false;
         }
+
         self.history.life.after = end;
         let value = self.encode(self.state().unwrap_or_default(), None);
-        value.map(|it| self.set_value(it)).is_ok()
+        value.map(|value| self.set_value(value)).is_ok()
     }
 
     /// Raises the stamp if that is necessary to replace the record with the version `stored`.
     pub(super) fn raise_above(&mut self, stored: Option<Version>) {
-        if let Some(stored) = stored.filter(|it| *it >= self.version) {
+        if let Some(stored) = stored.filter(|stored| *stored >= self.version) {
             self.version.hlc = stored.hlc.saturating_add(1);
         }
     }
@@ -226,20 +230,22 @@ impl Entry {
 
 /// Returns whether `record` is the entry with which a run completes its child and deletes its state.
 pub fn is_completion(record: &Record) -> bool {
-    Entry::read(record).is_some_and(|it| it.history.is_completion)
+    Entry::read(record).is_some_and(|entry| entry.history.is_completion)
 }
 
 /// Returns whether a record is a checkpoint or an alarm change. These must survive a stop of all members, unlike a handover.
 pub fn is_commit(key: &Key, record: &Record) -> bool {
-    let is_durable = |it: Entry| {
-        it.content == Content::Checkpoint || (it.has_alarm_change() && !it.history.is_completion)
+    let is_durable = |entry: Entry| {
+        entry.content == Content::Checkpoint
+            || (entry.has_alarm_change() && !entry.history.is_completion)
     };
     is_state_key(key) && Entry::read(record).is_some_and(is_durable)
 }
 
 /// Returns whether a record is an entry that only a quorum can acknowledge.
 pub fn is_quorum_state(key: &Key, record: &Record) -> bool {
-    is_state_key(key) && Entry::read(record).is_some_and(|it| it.history.origin == Origin::Quorum)
+    is_state_key(key)
+        && Entry::read(record).is_some_and(|entry| entry.history.origin == Origin::Quorum)
 }
 
 /// Decodes the next trailer, if there is one.
@@ -266,8 +272,8 @@ pub(super) fn deletion_of(hlc: u64, life: Life) -> Version {
 pub(super) fn deleted_until(version: Version) -> Option<SpecPosition> {
     let bits = version.author.bits();
     let time = |shift: u32| u64::try_from(bits >> shift & u128::from(TIME_MASK)).ok();
-    (bits >> 96 == DELETION_TAG && version.is_of_tombstone())
-        .then_some(SpecPosition(time(48)?, time(0)?))
+    let is_deletion = bits >> 96 == DELETION_TAG && version.is_of_tombstone();
+    is_deletion.then_some(SpecPosition(time(48)?, time(0)?))
 }
 
 pub(super) const fn live(version: Version) -> Stamp {
@@ -293,9 +299,11 @@ fn legacy_history(record: &StateRecord, version: Version) -> (Content, History) 
         (false, None) => Content::Handover,
         (false, Some(_)) => Content::Empty,
     };
+
     // The final state of a superseded instance ranks like its predecessor, because it was not acknowledged.
     let sequence = record.lineage.get().saturating_sub(record.absorb_by.is_some().into());
     let checkpoints = if record.is_checkpoint { sequence.max(1) } else { 0 };
+
     // Its instance was launched after its spec version was written, and before the next start.
     let life = Life { after: None, at: SpecPosition::of(version) };
     let position = Position { checkpoints, sequence, ..Position::default() };

@@ -53,11 +53,13 @@ impl Life {
 
     /// Returns whether no start lies between `earlier` and this version, so that no stop can either.
     pub(super) const fn continues(self, earlier: Self) -> bool {
-        earlier.at.0 >= self.at.0
+        let SpecPosition(start, _) = self.at;
+        let SpecPosition(earlier_start, _) = earlier.at;
+        earlier_start >= start
     }
 
     /// Returns the lowest clock value for the stamps of this life. It exceeds that of the previous life's deletion.
     pub(super) fn first_clock(self) -> u64 {
-        self.after.map_or(0, |end| end.0.max(end.1).saturating_add(1))
+        self.after.map_or(0, |SpecPosition(stop, update)| stop.max(update).saturating_add(1))
     }
 }

@@ -23,34 +23,38 @@ pub fn after_state_merge(
     now: WallTime,
 ) -> Option<(Key, Record)> {
     // The records and tombstones of an older release do not say whether a stop preceded them.
-    let new = Entry::read(stored).filter(|it| !it.history.is_legacy());
+    let new = Entry::read(stored).filter(|entry| !entry.history.is_legacy());
     let old = Entry::read(replaced);
     let write_back = |mut entry: Entry| {
         entry.raise_above(Some(stored.stamp.version));
         Some((key.clone(), entry.to_record()?))
     };
+
     let is_winner = |old: &Entry| {
         if let Some(new) = &new {
             return old.history.replaces(&new.history);
         }
         let end = deleted_until(stored.stamp.version);
-        !old.history.is_legacy() && end.is_some_and(|it| old.history.life.at > it)
+        !old.history.is_legacy() && end.is_some_and(|end| old.history.life.at > end)
     };
     if old.as_ref().is_some_and(is_winner) {
         let mut old = old?;
         old.learn_end(end_in(stored, new.as_ref()));
         return write_back(old);
     }
+
     let mut new = new?;
     let end = end_in(replaced, old.as_ref());
-    let Some(old) = old.filter(|it| is_fork(it, &new)) else {
+    let Some(old) = old.filter(|old| is_fork(old, &new)) else {
         return if new.learn_end(end) { write_back(new) } else { None };
     };
+
     let id = child_of_state(key)?;
-    Some((fork_key(&id, old.history.branch), Delivery::UNREPORTED.record(&old, None, now)?))
+    let fork = Delivery::UNREPORTED.record(&old, None, now)?;
+    Some((fork_key(&id, old.history.branch), fork))
 }
 
 /// Returns the latest end of a life that a record names. `entry` is its decoded value.
 fn end_in(record: &Record, entry: Option<&Entry>) -> Option<SpecPosition> {
-    entry.map_or_else(|| deleted_until(record.stamp.version), |it| it.history.life.after)
+    entry.map_or_else(|| deleted_until(record.stamp.version), |entry| entry.history.life.after)
 }

@@ -39,9 +39,9 @@ pub(crate) struct Target<'a> {
 pub(crate) fn decide(chosen: Option<&Entry>, target: Target<'_>, author: BootId) -> Option<Record> {
     let decision = Decision {
         parent: chosen,
-        content: chosen.map_or(Content::Empty, |it| it.content),
+        content: chosen.map_or(Content::Empty, |entry| entry.content),
         state: chosen.map_or(Some(Bytes::new()), Entry::state)?,
-        alarm: chosen.and_then(|it| it.alarm),
+        alarm: chosen.and_then(|entry| entry.alarm),
         min_rank: 0,
     };
     decision.into_record(target, author)
@@ -51,10 +51,9 @@ impl Decision<'_> {
     /// Returns the entry that replaces the target's. It outranks every history that does not descend from it.
     pub(crate) fn into_record(self, target: Target<'_>, author: BootId) -> Option<Record> {
         let Target { kind, life, stored, current, announced } = target;
-        let [ours, theirs] =
-            [self.parent, current].map(|it| it.map(|it| it.history.position).unwrap_or_default());
+
         // A child that only hands over must not begin to inherit old state after a crash.
-        let replaces_checkpoint = current.is_some_and(|it| it.content == Content::Checkpoint);
+        let replaces_checkpoint = current.is_some_and(|entry| entry.content == Content::Checkpoint);
         let content = match self.content {
             Content::Handover if replaces_checkpoint => Content::Checkpoint,
             content @ (Content::Checkpoint
@@ -62,19 +61,24 @@ impl Decision<'_> {
             | Content::Empty
             | Content::Missing) => content,
         };
+
+        let ours = self.parent.map(|parent| parent.history.position).unwrap_or_default();
+        let theirs = current.map(|entry| entry.history.position).unwrap_or_default();
         let position = Position {
             decisions: ours.decisions.max(theirs.decisions).saturating_add(1).max(self.min_rank),
             checkpoints: ours.checkpoints.max((content == Content::Checkpoint).into()),
             term: ours.term,
             sequence: ours.sequence.max(theirs.sequence).max(announced).saturating_add(1),
         };
-        let hlc = stored.map_or(0, |it| it.version.hlc).max(life.first_clock());
+
+        let hlc = stored.map_or(0, |stamp| stamp.version.hlc).max(life.first_clock());
         let hlc = hlc.max(position.checkpoints).saturating_add(DECISION_LEAD);
         let branch = Branch::new(author, &[hlc, position.sequence]);
         let history = match self.parent {
-            Some(it) => it.history.descendant(life, position, branch),
+            Some(parent) => parent.history.descendant(life, position, branch),
             None => History::root(life, position, branch),
         };
+
         Entry::new(kind, content, history, self.state, self.alarm, hlc).ok()?.to_record()
     }
 }
@@ -88,6 +92,7 @@ pub(crate) fn accept(current: &Entry, author: BootId, announced: u64) -> Option<
     let hlc = current.version.hlc;
     let branch = Branch::new(author, &[hlc, sequence]);
     let history = current.history.descendant(life, Position { sequence, ..position }, branch);
+
     let kind = current.kind.clone();
     let mut entry =
         Entry::new(kind, current.content, history, current.state()?, current.alarm, hlc).ok()?;

@@ -23,7 +23,7 @@ impl Branch {
     /// Derives a branch from its writer and numbers that the writer has not used together for this child.
     pub(crate) fn new(writer: BootId, numbers: &[u64]) -> Self {
         let writer = writer.bits().to_le_bytes();
-        let hash = numbers.iter().fold(0, |hash, it| xxh3_64_with_seed(&writer, hash ^ it));
+        let hash = numbers.iter().fold(0, |hash, number| xxh3_64_with_seed(&writer, hash ^ number));
         Self(u32::try_from(hash >> 32).unwrap_or_default())
     }
 
@@ -101,10 +101,12 @@ impl History {
         let mut next = Self { life, position, branch, origin: Origin::Ordinary, ..self.clone() };
         next.is_completion = false;
         next.life.after = life.after.max(self.life.after);
+
         if self.is_legacy() {
             next.last_legacy = self.position.sequence;
             return next;
         }
+
         next.life.at = life.at.max(self.life.at);
         if branch != self.branch {
             next.ancestors.retain(|(ancestor, _)| *ancestor != branch);
@@ -135,7 +137,8 @@ impl History {
     /// Returns whether this entry is, or descends from, the entry `sequence` of `branch`.
     pub(super) fn reaches(&self, branch: Branch, sequence: u64) -> bool {
         let own = (self.branch, self.position.sequence);
-        self.ancestors.iter().chain([&own]).any(|it| it.0 == branch && it.1 >= sequence)
+        let mut tips = self.ancestors.iter().chain([&own]);
+        tips.any(|&(known, last)| known == branch && last >= sequence)
     }
 
     /// Returns whether this entry is known to be `other` or its descendant.
@@ -152,6 +155,7 @@ impl History {
         } else {
             other.is_legacy() && sequence <= self.last_legacy
         };
+
         // Every descendant of a checkpoint is a checkpoint.
         let is_possible = self.position.checkpoints > 0 || other.position.checkpoints == 0;
         is_possible && (is_presumed || self.descends_from(other))
@@ -163,16 +167,19 @@ impl History {
         if self.life.excludes(other.life) != other.life.excludes(self.life) {
             return self.life.excludes(other.life);
         }
+
         if self.contains(other) || other.contains(self) {
             return !other.contains(self);
         }
         if self.yields_to(other) || other.yields_to(self) {
             return other.is_completion;
         }
+
+        // A legacy record has no term, and its count of checkpoints is only derived from its sequence number.
         if self.is_legacy() || other.is_legacy() {
-            let rank = |it: &Self| {
-                let Position { decisions, checkpoints, sequence, .. } = it.position;
-                (decisions, checkpoints > 0, sequence, !it.is_legacy(), it.branch)
+            let rank = |history: &Self| {
+                let Position { decisions, checkpoints, sequence, .. } = history.position;
+                (decisions, checkpoints > 0, sequence, !history.is_legacy(), history.branch)
             };
             return rank(self) > rank(other);
         }
@@ -190,7 +197,7 @@ impl History {
         let oldest = self.ancestors.first().filter(|_| self.ancestors.len() >= REMEMBERED_BRANCHES);
         self.is_unordered_completion()
             && !other.is_completion
-            && other.position.sequence > oldest.map_or(0, |it| it.1)
+            && other.position.sequence > oldest.map_or(0, |&(_, sequence)| sequence)
             && other.position.decisions >= self.position.decisions
     }
 
@@ -216,21 +223,22 @@ impl History {
 
     /// Returns whether both entries have a known common ancestor, and neither descends from the other.
     pub(super) fn is_sibling_of(&self, other: &Self) -> bool {
-        let mut branches = self.ancestors.iter().map(|it| it.0).chain([self.branch]);
+        let mut branches = self.ancestors.iter().map(|&(branch, _)| branch).chain([self.branch]);
         self.has_diverged_from(other)
             && other.has_diverged_from(self)
-            && branches.any(|it| it != Branch::OF_MARKER && other.reaches(it, 0))
+            && branches.any(|branch| branch != Branch::OF_MARKER && other.reaches(branch, 0))
     }
 
     /// Returns whether `loser` is a single write to a quorum, which this history has continued without. A successor reads
     /// from a quorum, so it would have found that write if it had been acknowledged.
     pub(crate) fn has_skipped_write(&self, loser: &Self) -> bool {
         let parent = loser.position.sequence.saturating_sub(1);
-        let branch =
-            loser.ancestors.last().filter(|it| it.1 == parent).map_or(loser.branch, |it| it.0);
+        let branch_point = loser.ancestors.last().filter(|(_, sequence)| *sequence == parent);
+        let parent_branch = branch_point.map_or(loser.branch, |&(branch, _)| branch);
+
         loser.origin == Origin::Quorum
             && loser.position.decisions == self.position.decisions
-            && (parent == 0 || self.reaches(branch, parent))
+            && (parent == 0 || self.reaches(parent_branch, parent))
     }
 
     /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.

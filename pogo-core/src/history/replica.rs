@@ -71,7 +71,7 @@ impl Replica {
 
     /// Returns the newest entry, unless it belongs to a life before `life`.
     pub(crate) fn head(&self, life: Life) -> Option<&Entry> {
-        self.head.as_ref().filter(|it| !life.excludes(it.history.life))
+        self.head.as_ref().filter(|head| !life.excludes(head.history.life))
     }
 
     /// Returns the end of a life, if the stored record is the tombstone of one.
@@ -86,7 +86,7 @@ impl Replica {
 
     /// Returns whether this member has the value of the newest entry.
     pub(crate) fn has_copy(&self) -> bool {
-        self.head.as_ref().is_some_and(|it| it.value.is_some())
+        self.head.as_ref().is_some_and(|head| head.value.is_some())
     }
 
     /// Returns whether this member needs the value of the stored `entry`: to inherit it, or to retain it if it loses.
@@ -109,18 +109,21 @@ impl Replica {
             return None;
         }
         self.stamp = Some(stamp);
+
         let Some(entry) = entry else {
             // An older release also writes a tombstone when it consumes a handover.
-            let survives = |it: &Entry| match deleted_until(stamp.version) {
+            let survives = |head: &Entry| match deleted_until(stamp.version) {
                 Some(end) => {
-                    it.value.is_some() && !it.history.is_legacy() && it.history.life.at > end
+                    head.value.is_some() && !head.history.is_legacy() && head.history.life.at > end
                 }
-                None => it.content == Content::Checkpoint && outlasts(it, observer),
+                None => head.content == Content::Checkpoint && outlasts(head, observer),
             };
-            self.head.take_if(|it| !survives(it));
+
+            self.head.take_if(|head| !survives(head));
             self.lost = None;
             return None;
         };
+
         self.contest(entry, observer, true)
     }
 
@@ -134,12 +137,16 @@ impl Replica {
     fn contest(&mut self, entry: Entry, observer: Observer, is_stored: bool) -> Option<Entry> {
         self.highest = self.highest.max(entry.history.position.sequence);
         self.highest_decision = self.highest_decision.max(entry.history.position.decisions);
-        let is_current = |it: &Entry| !observer.life.excludes(it.history.life);
+
+        let is_current = |candidate: &Entry| !observer.life.excludes(candidate.history.life);
         let Some(mut head) = self.head.take().filter(is_current) else {
             self.adopt(entry, observer);
             return None;
         };
-        if head.history.contains(&entry.history) && entry.history.contains(&head.history) {
+
+        let is_same_entry =
+            head.history.contains(&entry.history) && entry.history.contains(&head.history);
+        if is_same_entry {
             let keeps_value = observer.keeps_value || head.value.is_some();
             if is_stored || head.value.is_none() {
                 // The summary of the head has no value, and must not discard this member's copy.
@@ -149,11 +156,13 @@ impl Replica {
             self.head = Some(head);
             return None;
         }
+
         let is_stale = !is_current(&entry);
         let (stored, copy) = if is_stored { (&entry, &head) } else { (&head, &entry) };
         let store_wins = observer.defers_to_store && has_continued(stored, copy);
         let entry_wins =
             !is_stale && if store_wins { is_stored } else { entry.history.replaces(&head.history) };
+
         // The record of an older release does not say whether a stop preceded it.
         let may_write_back = head.is_complete()
             && (is_stale || !entry.history.is_legacy() || outlasts(&head, observer));
@@ -162,11 +171,14 @@ impl Replica {
             let loser = if entry_wins { &head } else { &entry };
             self.waived = self.waived.max(loser.history.position.sequence);
         }
+
         if !entry_wins && (may_write_back || !is_stored) {
-            let loser = Some(entry).filter(|it| !is_stale && is_fork(it, &head));
+            let loser = Some(entry).filter(|entry| !is_stale && is_fork(entry, &head));
             self.head = Some(head);
             return loser;
         }
+
+        // If `entry` has lost, it still becomes the head, because this member cannot write the winner back.
         let is_fork = entry_wins && is_fork(&head, &entry);
         if !entry_wins && head.content == Content::Checkpoint {
             self.lost = Some(Box::new(Entry { value: None, ..head.clone() }));
@@ -183,6 +195,7 @@ impl Replica {
                 || (lost.history.contains(&entry.history) && lost.history.replaces(&entry.history))
         };
         self.lost.take_if(|lost| !is_older(lost));
+
         entry.value.take_if(|_| !(observer.keeps_value && is_current));
         self.head = Some(entry);
         self.failovers = 0;
@@ -196,25 +209,30 @@ impl Replica {
     /// Records that the backend has no record, although the child has not ended.
     pub(crate) fn observe_absence(&mut self) {
         self.stamp = None;
-        let head = self.head.take_if(|it| !(it.is_complete() && it.is_significant()));
-        let is_lost = |it: &Entry| matches!(it.content, Content::Checkpoint | Content::Missing);
-        self.lost = head.filter(is_lost).map(Box::new).or_else(|| self.lost.take());
+
+        // A head that this member can reproduce stays, so that `repair` writes it back.
+        let dropped = self.head.take_if(|head| !(head.is_complete() && head.is_significant()));
+        let is_lost =
+            |entry: &Entry| matches!(entry.content, Content::Checkpoint | Content::Missing);
+        self.lost = dropped.filter(is_lost).map(Box::new).or_else(|| self.lost.take());
     }
 
     /// Returns whether the known entry was written under the child's latest start, so that no stop can have deleted it.
     pub(crate) fn is_of_latest_start(&self, life: Life) -> bool {
-        self.head(life).or(self.lost.as_deref()).is_some_and(|it| life.continues(it.history.life))
+        let known = self.head(life).or(self.lost.as_deref());
+        known.is_some_and(|entry| life.continues(entry.history.life))
     }
 
     /// Returns the write that repairs the backend: the copy, or else a marker that a checkpoint is missing.
     pub(crate) fn repair(&self, life: Life, has_cas: bool) -> Option<(Record, Expect)> {
-        let stored = self.stamp.map(|it| it.version);
+        let stored = self.stamp.map(|stamp| stamp.version);
         let mut entry = match self.head(life) {
             Some(head) if Some(head.version) == stored => return None,
             Some(head) => head.clone(),
             None => missing_marker(self.lost(life)?)?,
         };
         entry.raise_above(stored);
+
         // A conflict shows an entry that was stored in the meantime, which may have to be retained.
         let expect = self.stamp.map_or(Expect::Absent, Expect::Exactly);
         Some((entry.to_record()?, if has_cas { expect } else { Expect::Newer }))
@@ -223,20 +241,22 @@ impl Replica {
     /// Returns the tombstone that deletes the stored entry, if the entry belongs to a life before `life`. If the child
     /// `has_ended`, that includes the record of an older release.
     pub(crate) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
-        let is_over = |it: &&Entry| {
-            it.is_significant()
-                && (life.excludes(it.history.life) || (has_ended && it.history.is_legacy()))
+        let is_over = |head: &&Entry| {
+            head.is_significant()
+                && (life.excludes(head.history.life) || (has_ended && head.history.is_legacy()))
         };
-        let ended = self.head.as_ref().filter(is_over).map(|it| it.version.hlc);
-        let ended = ended.or_else(|| self.awaited().filter(|_| has_ended).map(|_| 0))?;
-        let stored = self.stamp.map_or(ended, |it| it.version.hlc.max(ended));
-        Some(Record { stamp: live(deletion_of(stored, life)), value: None })
+        let ended_hlc = self.head.as_ref().filter(is_over).map(|head| head.version.hlc);
+        let ended_hlc = ended_hlc.or_else(|| self.awaited().filter(|_| has_ended).map(|_| 0))?;
+
+        let hlc = self.stamp.map_or(ended_hlc, |stamp| stamp.version.hlc.max(ended_hlc));
+        Some(Record { stamp: live(deletion_of(hlc, life)), value: None })
     }
 
     /// Returns the version that a new entry of `life` must exceed.
     pub(super) fn barrier(&self, life: Life, stored: Option<Stamp>) -> Option<Version> {
-        let ended = self.head.as_ref().filter(|it| life.excludes(it.history.life));
-        stored.map(|it| it.version).max(ended.map(|it| deletion_of(it.version.hlc, life)))
+        let ended = self.head.as_ref().filter(|head| life.excludes(head.history.life));
+        let deletion = ended.map(|head| deletion_of(head.version.hlc, life));
+        stored.map(|stamp| stamp.version).max(deletion)
     }
 
     /// Discards what was known about the lives before `life`.
@@ -244,7 +264,7 @@ impl Replica {
         self.announced = 0;
         self.waived = 0;
         self.lost = None;
-        if self.head(life).is_none_or(|it| it.history.is_legacy()) {
+        if self.head(life).is_none_or(|head| head.history.is_legacy()) {
             self.discard_copy();
         }
     }
@@ -274,7 +294,7 @@ impl Replica {
 
     /// Stops waiting for an entry that has lost to the head, although an idle mark may announce it. Returns whether it has.
     pub(crate) fn waive_fork(&mut self, fork: &History) -> bool {
-        let has_lost = self.head.as_ref().is_some_and(|it| it.history.is_sibling_of(fork));
+        let has_lost = self.head.as_ref().is_some_and(|head| head.history.is_sibling_of(fork));
         if has_lost {
             self.waived = self.waived.max(fork.position.sequence);
         }
@@ -283,41 +303,42 @@ impl Replica {
 
     /// Returns the sequence number of an announced entry that has not been found.
     fn awaited(&self) -> Option<StateSequence> {
-        Some(StateSequence::new(self.announced)).filter(|it| self.lacks(*it))
+        Some(StateSequence::new(self.announced)).filter(|sequence| self.lacks(*sequence))
     }
 
     /// Returns whether a start would have to wait for the entry `sequence` if it were announced.
     pub(crate) fn lacks(&self, sequence: StateSequence) -> bool {
-        let found = self.head.as_ref().map_or(0, |it| it.history.position.sequence);
+        let found = self.head.as_ref().map_or(0, |head| head.history.position.sequence);
         sequence.get() > found.max(self.waived)
     }
 
     fn lost(&self, life: Life) -> Option<&Entry> {
-        self.lost.as_deref().filter(|it| !life.excludes(it.history.life))
+        self.lost.as_deref().filter(|lost| !life.excludes(lost.history.life))
     }
 
     /// Returns the sequence number of the newest entry that a start should inherit, even if it has not been found.
     pub(crate) fn available(&self, life: Life) -> Option<StateSequence> {
-        let head = self.head(life).filter(|it| it.is_significant() && !it.history.is_completion);
+        let head =
+            self.head(life).filter(|head| head.is_significant() && !head.history.is_completion);
         self.awaited().or_else(|| Some(head?.history.sequence()))
     }
 
     /// Returns whether a start must read the record, because this member lacks its value.
     pub(crate) fn lacks_value(&self, life: Life) -> bool {
-        self.head(life).is_some_and(|it| it.has_state() && it.value.is_none())
+        self.head(life).is_some_and(|head| head.has_state() && head.value.is_none())
     }
 
     /// Returns whether the backend has lost the latest checkpoint of a child of this kind.
     pub(crate) fn is_lost(&self, life: Life, kind: &Kind) -> bool {
-        let marker = self.head(life).filter(|it| it.content == Content::Missing);
-        self.lost(life).into_iter().chain(marker).any(|it| it.kind == *kind)
+        let marker = self.head(life).filter(|head| head.content == Content::Missing);
+        self.lost(life).into_iter().chain(marker).any(|entry| entry.kind == *kind)
     }
 
     /// Returns the sequence number of a lost checkpoint of this kind, if the backend has gone back to one of its ancestors.
     /// The stored record then shows no loss.
     pub(crate) fn rolled_back_from(&self, life: Life, kind: &Kind) -> Option<StateSequence> {
-        let lost = self.lost(life).filter(|it| it.kind == *kind)?;
-        let head = self.head(life).filter(|it| it.content != Content::Missing)?;
+        let lost = self.lost(life).filter(|lost| lost.kind == *kind)?;
+        let head = self.head(life).filter(|head| head.content != Content::Missing)?;
 
         lost.history.contains(&head.history).then(|| lost.history.sequence())
     }
@@ -325,11 +346,12 @@ impl Replica {
     /// Returns what a start of `kind` would inherit now.
     pub(crate) fn inheritance(&self, life: Life, kind: &Kind) -> Inheritance {
         let head = self.head(life);
-        let usable = head.filter(|it| it.kind == *kind);
+        let usable = head.filter(|entry| entry.kind == *kind);
         let is_lost = self.is_lost(life, kind);
         let is_behind = is_lost || self.awaited().is_some();
+
         // An older checkpoint is better than none. An older handover has been consumed.
-        let usable = usable.filter(|it| it.content == Content::Checkpoint || !is_behind);
+        let usable = usable.filter(|entry| entry.content == Content::Checkpoint || !is_behind);
         Inheritance { state: usable.and_then(Entry::state), is_behind, is_lost }
     }
 }

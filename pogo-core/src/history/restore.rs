@@ -16,17 +16,19 @@ pub(crate) enum Restore {
 
 /// Merges the record `saved` into `stored`, the state of a child that exists in `life`.
 pub(crate) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Restore {
-    let Some(mut entry) = Entry::read(saved).filter(|it| !life.excludes(it.history.life)) else {
+    let Some(mut entry) = Entry::read(saved).filter(|entry| !life.excludes(entry.history.life))
+    else {
         return Restore::Unchanged;
     };
-    let mut barrier = stored.map(|it| it.stamp.version);
+
+    let mut barrier = stored.map(|record| record.stamp.version);
     let mut loser = None;
     match stored.and_then(Entry::read) {
         Some(current) if life.excludes(current.history.life) => {
             barrier = Some(deletion_of(current.version.hlc, life));
         }
         Some(current) if entry.history.replaces(&current.history) => {
-            loser = Some(current).filter(|it| is_fork(it, &entry));
+            loser = Some(current).filter(|current| is_fork(current, &entry));
         }
         Some(current) if is_fork(&entry, &current) => return Restore::Retain(entry),
         Some(_) => return Restore::Unchanged,
@@ -34,6 +36,7 @@ pub(crate) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Re
         None if barrier > Some(entry.version) => return Restore::Unchanged,
         None => {}
     }
+
     entry.raise_above(barrier);
     entry.to_record().map_or(Restore::Unchanged, |record| Restore::Replace { record, loser })
 }
@@ -41,17 +44,18 @@ pub(crate) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Re
 /// Returns the record with which a restore creates a child in `life`. Whatever is `stored` under its id is left over.
 pub(crate) fn restore_new(saved: &Record, stored: Option<&Record>, life: Life) -> Option<Record> {
     let mut entry =
-        Entry::read(saved).filter(|_| stored.is_none_or(|it| it.value != saved.value))?;
-    let stamp = stored.map(|it| it.stamp);
-    if let Some(left) =
-        stored.and_then(Entry::read).filter(|it| it.history.replaces(&entry.history))
-    {
+        Entry::read(saved).filter(|_| stored.is_none_or(|record| record.value != saved.value))?;
+    let stamp = stored.map(|record| record.stamp);
+
+    let leftover = stored.and_then(Entry::read);
+    if let Some(leftover) = leftover.filter(|leftover| leftover.history.replaces(&entry.history)) {
         // A replica that has the left-over state would otherwise write it back.
         let kind = entry.kind.clone();
-        let target = Target { kind, life, stored: stamp, current: Some(&left), announced: 0 };
+        let target = Target { kind, life, stored: stamp, current: Some(&leftover), announced: 0 };
         return decide(Some(&entry), target, BootId::from_random(0));
     }
-    entry.raise_above(stamp.map(|it| it.version));
+
+    entry.raise_above(stamp.map(|stamp| stamp.version));
     entry.to_record()
 }
 

@@ -41,9 +41,11 @@ impl StateSummary {
         let ((_, _, recipient), rest) =
             take_packed::<(Kind, StateSequence, Option<BootId>)>(start).ok()?;
         let head = start.get(..start.len() - rest.len())?;
+
         let (state_len, rest) = postcard::take_from_bytes::<usize>(rest).ok()?;
         let tail_len = len.checked_sub(start.len() - rest.len())?.checked_sub(state_len)?;
         let tail = end.get(end.len().checked_sub(tail_len)?..)?;
+
         let head = head.into();
         let tail = tail.into();
         (recipient.is_none() && state_len > 0).then_some(Self { stamp, head, state_len, tail })

@@ -95,20 +95,20 @@ impl Writer {
 
     /// Creates the writer of an instance that starts from the head of `replica`.
     pub(crate) fn new(replica: &Replica, life: Life) -> Self {
-        let tip = replica.head(life).map(|it| Entry { value: None, ..it.clone() });
-        let position = tip.as_ref().map(|it| it.history.position).unwrap_or_default();
+        let tip = replica.head(life).map(|head| Entry { value: None, ..head.clone() });
+        let position = tip.as_ref().map(|tip| tip.history.position).unwrap_or_default();
         let term = position.term.saturating_add(1 + u64::from(replica.failovers));
         Self { tip, inherited: position.checkpoints, acknowledged: None, term, branch: None }
     }
 
     /// Returns whether the instance has issued or inherited `entry` or a descendant.
     pub(crate) fn knows(&self, entry: &Entry) -> bool {
-        self.tip.as_ref().is_some_and(|it| it.history.contains(&entry.history))
+        self.tip.as_ref().is_some_and(|tip| tip.history.contains(&entry.history))
     }
 
     /// Returns whether `entry` is the last one that the instance issued or inherited.
     pub(crate) fn is_at(&self, entry: &Entry) -> bool {
-        self.tip.as_ref().is_some_and(|it| it.version == entry.version)
+        self.tip.as_ref().is_some_and(|tip| tip.version == entry.version)
     }
 
     /// Returns the alarm of the last entry that the instance issued or inherited.
@@ -124,7 +124,7 @@ impl Writer {
     /// Returns whether the last entry counts a checkpoint that the instance has neither inherited nor had acknowledged.
     pub(crate) fn counts_unconfirmed_checkpoint(&self) -> bool {
         let confirmed = self.acknowledged.unwrap_or(self.inherited);
-        self.tip.as_ref().is_some_and(|it| it.history.position.checkpoints > confirmed)
+        self.tip.as_ref().is_some_and(|tip| tip.history.position.checkpoints > confirmed)
     }
 
     /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint or alarm that
@@ -136,7 +136,7 @@ impl Writer {
 
     /// Returns whether `head` makes this instance outdated even if the child allows concurrent writers.
     pub(crate) fn is_overruled(&self, head: &Entry, life: Life) -> bool {
-        let decisions = self.tip.as_ref().map_or(0, |it| it.history.position.decisions);
+        let decisions = self.tip.as_ref().map_or(0, |tip| tip.history.position.decisions);
         head.history.position.decisions > decisions
             || head.history.is_completion
             || head.history.life.excludes(life)
@@ -153,21 +153,26 @@ impl Writer {
         stored: Option<Stamp>,
     ) -> Result<Entry, RecordError> {
         let Draft { kind, mut life, step, needs_quorum, state, alarm } = draft;
+
         // If the spec's tombstone has been collected, only the state's shows that an earlier life has ended.
-        let tombstone = stored.map(|it| it.version).filter(|it| it.is_of_tombstone());
-        let end = tombstone.map(|it| deleted_until(it).unwrap_or_else(|| SpecPosition::of(it)));
-        let end = end.max(replica.head(life).and_then(|it| it.history.life.after));
-        life.after = life.after.max(end.filter(|it| *it < life.at));
+        let tombstone =
+            stored.map(|stamp| stamp.version).filter(|version| version.is_of_tombstone());
+        let deleted = tombstone
+            .map(|version| deleted_until(version).unwrap_or_else(|| SpecPosition::of(version)));
+        let end = deleted.max(replica.head(life).and_then(|head| head.history.life.after));
+        life.after = life.after.max(end.filter(|end| *end < life.at));
+
         let content = match step {
             Step::Checkpoint => Content::Checkpoint,
             Step::Completion => Content::Empty,
             Step::Alarm(content) | Step::Final(content) | Step::Fork(content) => content,
         };
-        let is_rival = |it: &&Entry| !self.knows(it) && !matches!(step, Step::Fork(_));
-        let rival = replica.head(life).filter(is_rival).map(|it| it.history.position);
+        let is_rival = |head: &&Entry| !self.knows(head) && !matches!(step, Step::Fork(_));
+        let rival = replica.head(life).filter(is_rival).map(|head| head.history.position);
         let mut position =
             self.next_position(step, needs_quorum, content, rival.unwrap_or_default());
         position.sequence = position.sequence.max(replica.highest).saturating_add(1);
+
         let branch = self.branch.unwrap_or_else(|| self.choose_branch(replica, author, life));
         let mut history = match &self.tip {
             Some(tip) => tip.history.descendant(life, position, branch),
@@ -177,6 +182,7 @@ impl Writer {
         if needs_quorum {
             history.origin = Origin::Quorum;
         }
+
         let offset = self.tip.as_ref().map_or(0, Entry::offset).max(history.life.first_clock());
         let hlc = offset.saturating_add(position.checkpoints);
         let mut entry = Entry::new(kind, content, history, state, Some(alarm), hlc)?;
@@ -184,8 +190,10 @@ impl Writer {
             entry.version =
                 Version { hlc: hlc.max(author.launched), author: author.boot, ..entry.version };
         }
-        let tip = self.tip.as_ref().map(|it| it.version);
-        entry.raise_above(replica.barrier(life, stored).max(tip));
+
+        let tip_version = self.tip.as_ref().map(|tip| tip.version);
+        entry.raise_above(replica.barrier(life, stored).max(tip_version));
+
         replica.highest = position.sequence;
         replica.own = Some((branch, position.sequence));
         self.tip = Some(Entry { value: None, ..entry.clone() });
@@ -201,22 +209,30 @@ impl Writer {
         content: Content,
         rival: Position,
     ) -> Position {
-        let tip = self.tip.as_ref().map(|it| it.history.position).unwrap_or_default();
+        let tip = self.tip.as_ref().map(|tip| tip.history.position).unwrap_or_default();
         let after = |count: u64| count.saturating_add(1);
-        let checkpoints =
-            if needs_quorum && (step == Step::Checkpoint || !self.outranks_predecessors()) {
-                self.acknowledged.map_or(self.inherited, after)
-            } else if step == Step::Checkpoint {
-                after(self.acknowledged.unwrap_or(self.inherited).max(rival.checkpoints))
-            } else {
-                0
-            };
-        let least = u64::from(content == Content::Checkpoint);
+
+        // An instance's first write to a quorum always counts, so that it outranks what a predecessor left on a minority.
+        let counts_on_quorum =
+            needs_quorum && (step == Step::Checkpoint || !self.outranks_predecessors());
+        let checkpoints = if counts_on_quorum {
+            self.acknowledged.map_or(self.inherited, after)
+        } else if step == Step::Checkpoint {
+            after(self.acknowledged.unwrap_or(self.inherited).max(rival.checkpoints))
+        } else {
+            0
+        };
+        let min_checkpoints = u64::from(content == Content::Checkpoint);
+
         // Consuming a handover must not outrank what a duplicate hands over next.
         let term = if step == Step::Final(Content::Empty) { 0 } else { self.term };
+
         Position {
             decisions: tip.decisions.max(rival.decisions),
-            checkpoints: checkpoints.max(least).max(tip.checkpoints).max(rival.checkpoints),
+            checkpoints: checkpoints
+                .max(min_checkpoints)
+                .max(tip.checkpoints)
+                .max(rival.checkpoints),
             term: term.max(tip.term).max(rival.term),
             sequence: tip.sequence,
         }
@@ -225,7 +241,7 @@ impl Writer {
     /// Continues this member's previous branch if possible, so that a child that stays on one member needs only one.
     fn choose_branch(&self, replica: &Replica, author: Author, life: Life) -> Branch {
         let is_continued = |(branch, sequence): &(Branch, u64)| {
-            self.tip.as_ref().is_some_and(|it| it.history.reaches(*branch, *sequence))
+            self.tip.as_ref().is_some_and(|tip| tip.history.reaches(*branch, *sequence))
         };
         let fresh = || Branch::new(author.boot, &[author.launched, replica.highest, life.at.1]);
         replica.own.filter(is_continued).map_or_else(fresh, |(branch, _)| branch)
