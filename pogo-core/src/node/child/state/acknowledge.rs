@@ -46,6 +46,7 @@ pub(in crate::node::child) fn on_written(
         observe_own(view, entry);
         return None;
     };
+
     clear_store_error(view, !matches!(write.step, Step::Alarm(_)));
     if write.step.is_acknowledged() {
         return acknowledge(view, Write { may_have_applied: true, ..write }, entry);
@@ -64,19 +65,24 @@ fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<E
     if !precedes_successor(view.member, local, needs_quorum) {
         return fail(view, write, NOT_OWNER);
     }
+
     let machines = local.state.machines_mut();
     let is_complete = machines.writing.acknowledge(write.step, &entry);
     if write.step == Step::Checkpoint {
         machines.undoing.release();
     }
+
     let is_outdated = machines.writing.is_outdated();
     let history = entry.history.clone();
     observe_own(view, entry);
+
+    // The write of an outdated instance still counts if the newer state descends from it.
     let head = view.child.state_head();
-    let is_inherited = is_complete && head.is_some_and(|it| it.history.descends_from(&history));
+    let is_inherited = is_complete && head.is_some_and(|head| head.history.descends_from(&history));
     if is_outdated && !is_inherited {
         return fail(view, write, OUTDATED);
     }
+
     match write.kind {
         _ if !is_complete => repeat(view, write, view.child.stored().stamp()),
         WriteKind::Commit(_) => {
@@ -133,6 +139,7 @@ fn repeat(view: &mut ChildView<'_>, write: Write, stored: Option<Stamp>) -> Opti
     let local = view.child.local()?;
     let has_ended = view.child.has_outlived(local);
     let is_current = !local.state.is_outdated() && !has_ended;
+
     match &write.kind {
         WriteKind::Commit(_) if has_ended_elsewhere(view, local) => fail(view, write, OUTDATED),
         WriteKind::Completion if is_current => Some(completion::write_completion(view, stored)),
@@ -159,9 +166,11 @@ pub(in crate::node::child) fn on_failed(
     error: &str,
     may_have_applied: bool,
 ) -> Retry {
-    let commits_wait = view.child.local().is_none_or(|it| view.member.waits_for_store(it.spec()));
+    let commits_wait =
+        view.child.local().is_none_or(|local| view.member.waits_for_store(local.spec()));
     let failure = Failure { sequence, may_have_applied, commits_wait, now: view.member.now.mono };
     let Some(machines) = view.child.machines() else { return Retry::Obsolete };
+
     match machines.writing.on_failure(failure) {
         AfterFailure::Obsolete => Retry::Obsolete,
         AfterFailure::Refuse(write) => {

@@ -77,18 +77,20 @@ impl Child {
     }
 
     pub(super) fn set_alarm_copy(&mut self, copy: Option<AlarmCopy>) {
-        self.track_alarm(|it| it.copy = copy);
+        self.track_alarm(|tracker| tracker.copy = copy);
     }
 
     pub(super) fn alarm_in_history(&self, kind: &Kind) -> Option<Alarm> {
         let head = self.state_head()?;
-        head.alarm.map(|it| Alarm { at: it.at.filter(|_| head.kind == *kind), ..it })
+        // A child ignores the alarm that another kind has set (R35).
+        head.alarm.map(|alarm| Alarm { at: alarm.at.filter(|_| head.kind == *kind), ..alarm })
     }
 
     /// Returns the stored alarm for a child of this kind.
     pub(super) fn stored_alarm(&self, kind: &Kind) -> Alarm {
         let in_history = self.alarm_in_history(kind);
-        let legacy = self.alarm_copy().and_then(|it| it.overrule(in_history, kind, self.life()));
+        let legacy =
+            self.alarm_copy().and_then(|copy| copy.overrule(in_history, kind, self.life()));
         legacy.or(in_history).unwrap_or_default()
     }
 
@@ -119,14 +121,15 @@ impl Child {
     }
 
     fn is_alarm_overdue(&self) -> bool {
-        self.rare().alarm.as_ref().and_then(|it| it.due.as_ref()).is_some_and(|it| it.is_overdue)
+        let due = self.rare().alarm.as_ref().and_then(|tracker| tracker.due.as_ref());
+        due.is_some_and(|due| due.is_overdue)
     }
 
     /// Modifies the tracker, which is allocated only while it has content.
     fn track_alarm<T>(&mut self, change: impl FnOnce(&mut AlarmTracker) -> T) -> T {
         self.change_rare(|rare| {
             let result = change(rare.alarm.get_or_insert_default());
-            rare.alarm.take_if(|it| **it == AlarmTracker::default());
+            rare.alarm.take_if(|tracker| **tracker == AlarmTracker::default());
             result
         })
     }
@@ -147,27 +150,34 @@ pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
     let now = view.member.now.wall;
     let spec = child.live_spec().filter(|_| child.suspension() != Some(Suspension::Paused));
     let alarm = spec.map(|(spec, _)| child.stored_alarm(&spec.kind)).unwrap_or_default();
-    let local = child.local().filter(|it| {
-        !child.has_outlived(it) && it.state.writing().unacknowledged_alarm().is_none()
+
+    // A change that is being stored may replace the alarm, so no run is notified meanwhile (R35).
+    let local = child.local().filter(|local| {
+        !child.has_outlived(local) && local.state.writing().unacknowledged_alarm().is_none()
     });
     let run = local.and_then(Local::active_run).filter(|_| child.suspension().is_none());
+
     let was_overdue = child.is_alarm_overdue();
     let overdue_at = alarm.at.map(|at| later(at, ALARM_OVERDUE));
+
     let id = view.id;
     let effects = &mut *view.effects;
     let is_ready = child.track_alarm(|tracker| {
-        let known = tracker.due.take().filter(|it| it.alarm == alarm);
-        let retry_at = known.as_ref().and_then(|it| Some(it.backoff?.1));
-        let to =
-            [alarm.at, retry_at, overdue_at].into_iter().flatten().filter(|it| *it > now).min();
+        let known = tracker.due.take().filter(|due| due.alarm == alarm);
+        let retry_at = known.as_ref().and_then(|due| due.backoff).map(|(_, end)| end);
+        let steps = [alarm.at, retry_at, overdue_at].into_iter().flatten();
+        let next_step = steps.filter(|at| *at > now).min();
         // The entry is always renewed, because the wall clock may have jumped back since it left the queue.
-        effects.push(Effect::AlarmMoved { from: std::mem::replace(&mut tracker.queued, to), to });
+        let from = std::mem::replace(&mut tracker.queued, next_step);
+        effects.push(Effect::AlarmMoved { from, to: next_step });
+
         let Some(at) = alarm.at.filter(|at| *at <= now) else { return false };
         let due = tracker.due.insert(known.unwrap_or_default());
         due.alarm = alarm;
         due.is_overdue = overdue_at <= Some(now);
+
         let is_ready = retry_at <= Some(now);
-        if let Some(run) = run.filter(|it| is_ready && due.delivered_to != Some(*it)) {
+        if let Some(run) = run.filter(|run| is_ready && due.delivered_to != Some(*run)) {
             due.delivered_to = Some(run);
             effects.push(Effect::Output(Output::AlarmDue {
                 child: id.clone(),
@@ -178,6 +188,7 @@ pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
         }
         is_ready
     });
+
     if was_overdue != view.child.is_alarm_overdue() {
         view.push(Effect::Changed);
     }
@@ -197,11 +208,11 @@ pub(in crate::node::child) fn delay_alarm(view: &mut ChildView<'_>) {
 
 /// Forgets that `run` was notified. The response to its change withdraws that notification.
 pub(super) fn withdraw_delivery(view: &mut ChildView<'_>, run: RunId) {
-    change_due(view, |due| due.delivered_to = due.delivered_to.filter(|it| *it != run));
+    change_due(view, |due| due.delivered_to = due.delivered_to.filter(|notified| *notified != run));
 }
 
 fn change_due(view: &mut ChildView<'_>, change: impl FnOnce(&mut Due)) {
-    view.child.track_alarm(|it| it.due.as_deref_mut().map(change));
+    view.child.track_alarm(|tracker| tracker.due.as_deref_mut().map(change));
     view.push(Effect::Revisit);
 }
 

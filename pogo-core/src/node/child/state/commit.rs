@@ -35,7 +35,7 @@ pub(in crate::node) fn on_checkpoint(
     state: Bytes,
     change: Option<AlarmChange>,
 ) {
-    let alarm = change.map(|it| changed_alarm(view, it));
+    let alarm = change.map(|change| changed_alarm(view, change));
     let waiters = Waiters { run, checkpoints: vec![number], alarm: alarm.map(|_| 0) };
     submit(view, Commit { state: Some(state), alarm, waiters, is_ranked: true });
 }
@@ -50,7 +50,7 @@ pub(in crate::node) fn on_unranked_checkpoint(
 ) {
     let alarm = Some(changed_alarm(view, change));
     let waiters = Waiters { run, checkpoints: vec![number], alarm: Some(0) };
-    let mode = view.child.local().map(|it| view.member.config.exclusivity_of(it.spec()));
+    let mode = view.child.local().map(|local| view.member.config.exclusivity_of(local.spec()));
     let is_ranked = mode != Some(Exclusivity::Available);
     submit(view, Commit { state: Some(state), alarm, waiters, is_ranked });
 }
@@ -88,7 +88,8 @@ pub(super) fn submit(view: &mut ChildView<'_>, commit: Commit) {
 
 /// Returns why no instance could store `commit`, if there is a reason.
 fn invalidity(member: &MemberFacts<'_>, commit: &Commit) -> Option<String> {
-    commit.state.as_ref().and_then(|it| member.size_error(it)).or_else(|| {
+    commit.state.as_ref().and_then(|state| member.size_error(state)).or_else(|| {
+        // Only setting an alarm needs every member to support alarms. Removing one does not.
         commit.alarm?.at?;
         let member = member.members.lacking(Feature::Alarms).min()?.clone();
         Some(RequestError::NeedsUpgrade { feature: Feature::Alarms, member }.to_string())
@@ -113,14 +114,17 @@ fn begin_commit(view: &mut ChildView<'_>, commit: Commit) {
 /// Responds to the requests of a write, and begins the queued commit.
 pub(super) fn finish_commit(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
     respond(view, waiters, outcome);
-    if let Some(commit) = view.child.machines().and_then(|it| it.writing.take_queued()) {
+
+    let queued = view.child.machines().and_then(|machines| machines.writing.take_queued());
+    if let Some(commit) = queued {
         begin_commit(view, commit);
     }
 }
 
 /// Refuses the queued commit of an instance that has been fenced.
 pub(in crate::node::child) fn refuse_queued_commit(view: &mut ChildView<'_>) {
-    if let Some(commit) = view.child.machines().and_then(|it| it.writing.take_queued()) {
+    let queued = view.child.machines().and_then(|machines| machines.writing.take_queued());
+    if let Some(commit) = queued {
         respond(view, &commit.waiters, Outcome::Refused(OUTDATED));
     }
 }
@@ -130,9 +134,11 @@ pub(super) fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outc
     if waiters.alarm.is_some() {
         withdraw_delivery(view, run);
     }
+
     if view.child.local_with(run).is_none() {
         return;
     }
+
     let refusal = || match outcome {
         Outcome::Stored => None,
         Outcome::Refused(reason) | Outcome::Unknown(reason) => Some(reason.to_owned()),
@@ -144,6 +150,7 @@ pub(super) fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outc
         }
         view.emit(Output::AlarmStored { child: view.id.clone(), run, number, refusal: refusal() });
     }
+
     for &number in &waiters.checkpoints {
         let child = view.id.clone();
         view.emit(if let Outcome::Unknown(reason) = outcome {

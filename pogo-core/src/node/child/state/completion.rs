@@ -35,7 +35,7 @@ use crate::{
 
 /// Begins the completion of the local instance's spec version.
 pub(in crate::node::child) fn store_completion(view: &mut ChildView<'_>) -> Export {
-    if !view.child.local().is_some_and(|it| needs_entry(view, it)) {
+    if !view.child.local().is_some_and(|local| needs_entry(view, local)) {
         return Export::Completed(None);
     }
     write_completion(view, view.child.stored().stamp())
@@ -61,16 +61,15 @@ pub(super) fn write_completion(view: &mut ChildView<'_>, stored: Option<Stamp>) 
     if !has_seen_history(view.child) {
         return Export::Finished(None);
     }
+
     if let Some(machines) = view.child.machines() {
         machines.writing.take_queued();
         machines.undoing.release();
     }
+
     let alarm = Some(changed_alarm(view, AlarmChange::Cancel));
-    send_over(
-        view,
-        Write { alarm, ..Write::new(WriteKind::Completion, Bytes::new(), Step::Completion) },
-        stored,
-    );
+    let write = Write::new(WriteKind::Completion, Bytes::new(), Step::Completion);
+    send_over(view, Write { alarm, ..write }, stored);
     Export::Writing
 }
 
@@ -86,12 +85,13 @@ fn has_seen_history(child: &Child) -> bool {
 /// Handles the acknowledgement of the entry. A store has no other branch unless it has lost data, so the life ends there.
 pub(super) fn on_acknowledged(view: &mut ChildView<'_>, completion: History) -> Export {
     // Redis can have two primaries, and the other one may have a branch that must survive.
-    let guarantee = view.member.session.capabilities.as_ref().map(|it| it.compare_and_set);
+    let guarantee =
+        view.member.session.capabilities.as_ref().map(|capabilities| capabilities.compare_and_set);
     let may_have_rival = guarantee == Some(Guarantee::BestEffort)
-        && view.child.local().is_some_and(|it| view.member.defers_to_store(it.spec()));
+        && view.child.local().is_some_and(|local| view.member.defers_to_store(local.spec()));
     let is_final = view.member.session.has_central_store()
         && !may_have_rival
-        && !view.child.local().is_some_and(|it| it.state.loading().is_behind());
+        && !view.child.local().is_some_and(|local| local.state.loading().is_behind());
     Export::Completed((!is_final).then(|| Arc::new(completion)))
 }
 
@@ -101,6 +101,7 @@ pub(super) fn on_rejected(view: &mut ChildView<'_>) -> Option<Export> {
     if !has_seen_history(view.child) {
         return Some(Export::Finished(None));
     }
+
     let entry = append_unawaited(view, Bytes::new(), Step::Completion)?;
     let completion = Arc::new(entry.history.clone());
     observe_own(view, entry);
@@ -111,11 +112,11 @@ pub(super) fn on_rejected(view: &mut ChildView<'_>) -> Option<Export> {
 pub(in crate::node::child) fn inherit_completion(view: &mut ChildView<'_>) -> bool {
     let child = &mut *view.child;
     let replica = child.stored().replica().filter(|_| child.is_completion_unpublished());
-    let Some((writer, local)) =
-        replica.map(|it| Writer::new(it, child.life())).zip(child.local_mut())
-    else {
+    let writer = replica.map(|replica| Writer::new(replica, child.life()));
+    let Some((writer, local)) = writer.zip(child.local_mut()) else {
         return false;
     };
+
     let machines = local.state.machines_mut();
     machines.writing.continue_from(writer);
     // The instance cannot know whether the first writer had the latest state.
@@ -126,7 +127,7 @@ pub(in crate::node::child) fn inherit_completion(view: &mut ChildView<'_>) -> bo
 /// Makes a completed child live again if a branch has won that its completion has not seen.
 pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
     if let Some((desired, head)) = view.child.desired().zip(view.child.state_head())
-        && desired.completion().is_some_and(|it| head.history.survives(it))
+        && desired.completion().is_some_and(|completion| head.history.survives(completion))
         // An entry of a later spec version has merely overtaken that version's record.
         && head.history.life.at <= desired.life().at
         && let Some(record) = register::revived(desired)
@@ -141,7 +142,9 @@ pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
 pub(in crate::node) fn delete_completed(view: &mut ChildView<'_>) -> bool {
     let life = view.child.life().ended();
     let replica = view.child.stored().replica();
-    let Some(tombstone) = replica.and_then(|it| it.deletion(life, false)) else { return false };
+    let Some(tombstone) = replica.and_then(|replica| replica.deletion(life, false)) else {
+        return false;
+    };
     merge_and_put(view, state_key(view.id), tombstone, ChildWrite::Background);
     true
 }

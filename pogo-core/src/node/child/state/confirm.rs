@@ -19,7 +19,7 @@ use crate::{
 
 /// Begins the confirmation `number` of a run.
 pub(in crate::node) fn on_confirm(view: &mut ChildView<'_>, run: RunId, number: u64) {
-    let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
+    let Some(local) = view.child.local().filter(|local| local.run() == Some(run)) else { return };
     // The inherited entry of a quorum child may exist only on a minority. A commit ranks it above any such entry.
     if view.member.state_quorum(local.spec()).is_some() || is_replaced(view, local) {
         confirm_by_commit(view, run, number);
@@ -36,7 +36,7 @@ pub(in crate::node) fn on_stamp_read(
     number: u64,
     found: Option<Stamp>,
 ) {
-    let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
+    let Some(local) = view.child.local().filter(|local| local.run() == Some(run)) else { return };
     if found == view.child.stored().stamp()
         && is_at_stored(view, local)
         && !is_replaced(view, local)
@@ -65,5 +65,5 @@ fn is_at_stored(view: &ChildView<'_>, local: &Local) -> bool {
     // A run can inherit the write that its predecessor on this member has left in flight.
     writing.is_idle()
         && writing.writer().knows(head)
-        && view.child.stored().stamp().is_some_and(|it| it.version == head.version)
+        && view.child.stored().stamp().is_some_and(|stamp| stamp.version == head.version)
 }

@@ -21,6 +21,7 @@ use crate::{
     node::{
         ExitReason, RunEnd, StateUsage,
         child::{AfterExport, Child, ChildView, Effect, Local, StopCause},
+        register::Desired,
     },
 };
 
@@ -31,7 +32,7 @@ impl Child {
     /// Returns the state that `local` has last checkpointed or inherited, unless it was consumed or replaced.
     fn latest_state(&self, local: &Local) -> Option<Bytes> {
         let writing = local.state.writing();
-        let stored = || self.state_head().filter(|it| writing.writer().knows(it))?.state();
+        let stored = || self.state_head().filter(|head| writing.writer().knows(head))?.state();
         writing.unacknowledged().cloned().or_else(stored)
     }
 
@@ -44,7 +45,7 @@ impl Child {
             && writing.writer().is_at(head)
             && writing.is_idle()
             && !local.state.loading().is_behind()
-            && self.stored().stamp().is_some_and(|it| it.version == head.version)
+            && self.stored().stamp().is_some_and(|stamp| stamp.version == head.version)
             && self.unused_state() == Some(head.history.sequence())
             && head.state().as_ref() == Some(state)
     }
@@ -71,9 +72,10 @@ pub(in crate::node::child) fn store_final(
     state: Option<Bytes>,
     then: AfterExport,
 ) -> Option<Export> {
-    let retained = view.child.machines().and_then(|it| it.undoing.release());
+    let retained = view.child.machines().and_then(|machines| machines.undoing.release());
     let mut state = state.or(retained);
-    if let Some(error) = state.as_ref().and_then(|it| view.member.size_error(it))
+
+    if let Some(error) = state.as_ref().and_then(|state| view.member.size_error(state))
         && let Some(state) = state.take()
     {
         if may_undo_stop(view, then) {
@@ -84,6 +86,7 @@ pub(in crate::node::child) fn store_final(
         }
         view.report_state_lost(error);
     }
+
     export_storable(view, state, then)
 }
 
@@ -95,6 +98,7 @@ fn export_storable(
     let child = &*view.child;
     let local = view.child.local()?;
     let recipient = if let AfterExport::Absorb { by } = then { Some(by) } else { None };
+
     // A commit that is still in flight could otherwise arrive after the successor's read.
     let may_flush =
         recipient.is_none() && !local.state.is_outdated() && child.keeps_state_of(local);
@@ -104,17 +108,19 @@ fn export_storable(
         let kind = WriteKind::Flush { give_up_at: view.member.now.mono + UNDO_AFTER };
         return Some(begin_export(view, Write::of_changes(kind, pending, None)));
     }
+
     let state = state.or(pending);
     // A losing instance has nothing to lose if it hands over its last checkpoint.
     let is_loser =
         local.state.is_outdated() || (recipient.is_some() && !local.state.merging().merges());
-    let state = state.filter(|it| !is_loser || Some(it) != writing.checkpoint());
+    let state = state.filter(|state| !is_loser || Some(state) != writing.checkpoint());
     // A terminated child has no successor to inherit the state.
     let Some(state) = state.filter(|_| child.keeps_state_of(local)) else {
         // Announce the state that no attempt consumed, even if it is missing, so that the
         // successor accepts nothing older.
         return Some(Export::Finished(child.unused_state()));
     };
+
     // As a checkpoint, idle state also survives a crash after the child has woken up.
     let is_checkpoint = local.state.has_checkpoint() || then == AfterExport::Idle;
     let content = if is_checkpoint { Content::Checkpoint } else { Content::Handover };
@@ -191,15 +197,17 @@ pub(super) fn fail_export(view: &mut ChildView<'_>, write: Write, reason: &str) 
         return Some(undo_stop(view, write.state, reason));
     }
     view.report_state_lost(reason);
+
     // The backend may also have refused to delete the consumed state, for example because this
     // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
-    Some(Export::Finished(view.child.local()?.state.is_volatile().then_some(write.sequence)))
+    let announced = view.child.local()?.state.is_volatile().then_some(write.sequence);
+    Some(Export::Finished(announced))
 }
 
 /// Drops the unsent writes of an instance that is about to be removed, and reports the state that is lost with it.
 pub(in crate::node::child) fn abandon(view: &mut ChildView<'_>) {
     report_unused_announcement(view);
-    if view.child.local().is_some_and(|it| !it.state.writing().is_idle()) {
+    if view.child.local().is_some_and(|local| !local.state.writing().is_idle()) {
         view.push(Effect::CancelStateWrites);
     }
     discard_retained_state(view);
@@ -208,10 +216,12 @@ pub(in crate::node::child) fn abandon(view: &mut ChildView<'_>) {
 /// Returns whether another instance has completed the child without the checkpoints of `local`. A member that joins a
 /// restored store first cannot know that it lacks them (R15).
 fn is_completed_after_data_loss(view: &ChildView<'_>, local: &Local) -> bool {
+    let is_complete =
+        |desired: &Desired| desired.spec().is_none() && desired.written_spec().is_some();
     local.taken() < view.member.session.recovers_until
         && local.state.has_checkpoint()
         && !local.state.is_outdated()
-        && view.child.desired().is_some_and(|it| it.spec().is_none() && it.written_spec().is_some())
+        && view.child.desired().is_some_and(is_complete)
 }
 
 /// Reports a loss if a run ended with state that its successor will not receive.
@@ -222,18 +232,20 @@ pub(in crate::node::child) fn check_at_exit(
     end: &RunEnd,
 ) {
     if cause == Some(StopCause::Terminated)
-        && !view.child.local().is_some_and(|it| view.child.keeps_state_of(it))
+        && !view.child.local().is_some_and(|local| view.child.keeps_state_of(local))
     {
-        if view.child.local().is_some_and(|it| is_completed_after_data_loss(view, it)) {
+        if view.child.local().is_some_and(|local| is_completed_after_data_loss(view, local)) {
             view.report_state_lost(
                 "the backend lost data, and another instance completed the child from an older state",
             );
         }
         return;
     }
+
     report_unmerged_forks(view);
     let Some(local) = view.child.local() else { return };
     let state = &local.state;
+
     let discarded_because = match cause {
         None if !view.member.is_leaving() => {
             Some(format!("the run ended without a stop request: {}", end.reason))
@@ -243,7 +255,7 @@ pub(in crate::node::child) fn check_at_exit(
         Some(StopCause::NameTaken) => Some("another process has taken this member's name".into()),
         None | Some(_) => None,
     };
-    let reason = if let Some(handed_over) = &end.state {
+    let loss = if let Some(handed_over) = &end.state {
         discarded_because.filter(|_| view.child.latest_state(local).as_ref() != Some(handed_over))
     } else if discarded_because.is_some()
         || state.has_checkpoint()
@@ -264,7 +276,8 @@ pub(in crate::node::child) fn check_at_exit(
             _ => None,
         }
     };
-    if let Some(reason) = reason {
+
+    if let Some(reason) = loss {
         view.report_state_lost(reason);
     }
 }

@@ -24,16 +24,19 @@ pub(in crate::node::child) struct Fenced {
 /// Marks the local instance as outdated if another one has stored state that replaces its own.
 pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
     let child = &*view.child;
-    let local = child.local().filter(|it| it.is_instance() && it.attempt() > 0)?;
+    let local = child.local().filter(|local| local.is_instance() && local.attempt() > 0)?;
     let head = child.state_head()?;
     let life = child.life_of(local);
     let writer = local.state.writing().writer();
+
     let may_continue =
         allows_concurrent_writers(view.member, local) && !writer.is_overruled(head, life);
     if may_continue || local.state.is_outdated() || !writer.is_outdated_by(head, life) {
         return None;
     }
-    let by = child.reports().find(|it| it.is_holder()).map_or(head.version.author, |it| it.by);
+
+    let holder = child.reports().find(|report| report.is_holder());
+    let by = holder.map_or(head.version.author, |report| report.by);
     view.child.local_mut()?.state.machines_mut().writing.fence();
     Some(Fenced { by })
 }
@@ -54,9 +57,11 @@ pub(super) fn has_ended_elsewhere(view: &ChildView<'_>, local: &Local) -> bool {
     // A member that has missed records cannot tell an operator's stop from another instance's completion.
     let is_gated = view.member.config.is_gated(&local.spec().kind);
     if child.has_outlived(local) {
-        let is_complete = |it: &Desired| it.spec().is_none() && it.written_spec().is_some();
+        let is_complete =
+            |desired: &Desired| desired.spec().is_none() && desired.written_spec().is_some();
         return is_gated || local.state.is_outdated() || child.desired().is_some_and(is_complete);
     }
+
     // A response can deliver the tombstone before the feed delivers the spec record.
     let end = child.stored().replica().and_then(Replica::deleted_until);
     let version = Some(child.life_of(local).at);

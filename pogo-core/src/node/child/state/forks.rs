@@ -54,21 +54,22 @@ impl Forks {
 
     /// Iterates over the branch and stamp of each record, and the time at which this member received it.
     pub(in crate::node) fn records(&self) -> impl Iterator<Item = (Branch, Stamp, Timestamp)> {
-        self.0.iter().map(|(branch, it)| (*branch, it.stamp, it.since))
+        self.0.iter().map(|(branch, fork)| (*branch, fork.stamp, fork.since))
     }
 
     pub(in crate::node) fn stamp(&self, branch: Branch) -> Option<Stamp> {
-        self.0.get(&branch).map(|it| it.stamp)
+        self.0.get(&branch).map(|fork| fork.stamp)
     }
 
     /// Iterates over the branch and stamp of each tombstone.
     #[cfg(feature = "runtime")]
     pub(in crate::node) fn deleted(&self) -> impl Iterator<Item = (Branch, Stamp)> {
-        self.0.iter().filter(|(_, it)| it.history.is_none()).map(|(branch, it)| (*branch, it.stamp))
+        let tombstones = self.0.iter().filter(|(_, fork)| fork.history.is_none());
+        tombstones.map(|(branch, fork)| (*branch, fork.stamp))
     }
 
     fn retained(&self) -> impl Iterator<Item = (Stamp, &History)> {
-        self.0.values().filter_map(|it| Some((it.stamp, it.history.as_ref()?)))
+        self.0.values().filter_map(|fork| Some((fork.stamp, fork.history.as_ref()?)))
     }
 
     /// Iterates over the forks that have changes which the stored state of `child` lacks.
@@ -76,7 +77,7 @@ impl Forks {
         &self,
         child: &Child,
     ) -> impl Iterator<Item = (Stamp, &History)> {
-        self.retained().filter(|(_, it)| is_unresolved(child, it))
+        self.retained().filter(|(_, history)| is_unresolved(child, history))
     }
 
     /// Iterates over the stamps of the unresolved forks whose changes a client may have seen.
@@ -86,14 +87,17 @@ impl Forks {
         session: &Session,
     ) -> impl Iterator<Item = Stamp> {
         self.unresolved(child)
-            .filter(|(_, it)| self.is_loss(child, it, session))
+            .filter(|(_, history)| self.is_loss(child, history, session))
             .map(|(stamp, _)| stamp)
     }
 
     fn is_loss(&self, child: &Child, fork: &History, session: &Session) -> bool {
+        let is_descendant =
+            |other: &History| other.branch != fork.branch && other.descends_from(fork);
+
         // The disk of a member that has missed a replacement has an ancestor of the state that the operator has retained (R41).
-        let is_replaced = child.state_head().is_some_and(|it| it.history.has_overruled(fork))
-            && self.retained().any(|(_, it)| it.branch != fork.branch && it.descends_from(fork));
+        let is_replaced = child.state_head().is_some_and(|head| head.history.has_overruled(fork))
+            && self.retained().any(|(_, other)| is_descendant(other));
         !is_replaced && !is_unacknowledged(child, fork, session)
     }
 
@@ -109,10 +113,12 @@ impl Forks {
         if known >= Some(stamp) {
             return Ok(None);
         }
+
         let decoded =
-            record.value.as_ref().map(|it| Entry::decode(stamp.version, it)).transpose()?;
-        let history = decoded.as_ref().map(|(it, _)| it.history.clone());
+            record.value.as_ref().map(|value| Entry::decode(stamp.version, value)).transpose()?;
+        let history = decoded.as_ref().map(|(entry, _)| entry.history.clone());
         self.0.insert(branch, Fork { stamp, since: now, history });
+
         let new = decoded.filter(|_| known.map(without_time) != Some(without_time(stamp)));
         Ok(new.map(|(entry, recipient)| NewFork {
             entry,
@@ -131,8 +137,8 @@ fn without_time(stamp: Stamp) -> (u64, Delivery) {
 fn is_unresolved(child: &Child, fork: &History) -> bool {
     child.live_spec().is_some()
         && !child.life().excludes(fork.life)
-        && child.state_head().is_none_or(|it| {
-            !it.history.descends_from(fork) && !it.history.life.excludes(fork.life)
+        && child.state_head().is_none_or(|head| {
+            !head.history.descends_from(fork) && !head.history.life.excludes(fork.life)
         })
 }
 
@@ -140,7 +146,7 @@ fn is_unresolved(child: &Child, fork: &History) -> bool {
 /// voters, a lost disk has the same effect on an acknowledged write (R42).
 fn is_unacknowledged(child: &Child, fork: &History, session: &Session) -> bool {
     session.listed_quorum().is_some()
-        && child.state_head().is_some_and(|it| it.history.has_skipped_write(fork))
+        && child.state_head().is_some_and(|head| head.history.has_skipped_write(fork))
 }
 
 /// Delivers a fork that is addressed to this member, or reports one that no member has reported.
@@ -151,6 +157,7 @@ pub(in crate::node) fn on_new_fork(view: &mut ChildView<'_>, fork: &NewFork) {
     {
         view.push(Effect::Changed);
     }
+
     if fork.recipient == Some(view.member.boot) {
         deliver_fork(view, &fork.entry, fork.delivery);
     } else if fork.delivery == Delivery::UNREPORTED
@@ -167,6 +174,7 @@ pub(super) fn store_fork(view: &mut ChildView<'_>, loser: &Entry) -> bool {
     let Some(record) = Delivery::REPORTED.record(loser, None, view.member.now.wall) else {
         return false;
     };
+
     let branch = loser.history.branch;
     let is_new = view.forks.stamp(branch).map(without_time) < Some(without_time(record.stamp));
     if is_new {
@@ -182,11 +190,14 @@ pub(super) fn retain_fork(view: &mut ChildView<'_>, loser: &Entry) {
     {
         return;
     }
+
     // A child that merges receives the final state of the other instance.
-    let local = view.child.local().filter(|it| it.run().is_some() && !it.state.is_outdated());
-    if !local
-        .is_some_and(|it| it.state.merging().merges() && allows_concurrent_writers(view.member, it))
-    {
+    let local =
+        view.child.local().filter(|local| local.run().is_some() && !local.state.is_outdated());
+    let will_merge = local.is_some_and(|local| {
+        local.state.merging().merges() && allows_concurrent_writers(view.member, local)
+    });
+    if !will_merge {
         view.report_state_lost(FORKED);
     }
 }
@@ -202,6 +213,7 @@ fn put_fork(view: &mut ChildView<'_>, branch: Branch, record: &Record, purpose: 
     let key = fork_key(view.id, branch);
     put_if_newer(view, key.clone(), record.clone(), purpose);
     view.push(Effect::KeepRecord(key));
+
     view.generators.observe_stamp(record.stamp);
     match view.forks.merge(branch, record, view.member.now.mono) {
         Ok(Some(fork)) => on_new_fork(view, &fork),
@@ -215,10 +227,13 @@ fn deliver_fork(view: &mut ChildView<'_>, entry: &Entry, delivery: Delivery) {
     if view.child.live_spec().is_none() || view.child.life().excludes(entry.history.life) {
         return;
     }
-    let reads_forks =
-        |by| view.member.members.get(by).is_some_and(|it| it.supports(Feature::StateHistory));
-    let survivor =
-        view.child.reports().find(|it| it.is_running() && reads_forks(it.by)).map(|it| it.by);
+
+    let reads_forks = |by| {
+        view.member.members.get(by).is_some_and(|member| member.supports(Feature::StateHistory))
+    };
+    let survivor = view.child.reports().find(|seen| seen.is_running() && reads_forks(seen.by));
+    let survivor = survivor.map(|seen| seen.by);
+
     if let Some((local, state)) = view.child.local_mut().zip(entry.state())
         && let Phase::Running { run, .. } = *local.phase()
     {
@@ -245,25 +260,21 @@ pub(super) fn on_fork_usage(view: &mut ChildView<'_>, usage: StateUsage) {
 
 /// Reports the forks that a run which merges has received but not merged.
 pub(super) fn report_unmerged_forks(view: &mut ChildView<'_>) {
-    if view.child.machines().is_some_and(|it| it.merging.end_run()) {
+    if view.child.machines().is_some_and(|machines| machines.merging.end_run()) {
         view.report_state_lost(NOT_MERGED);
     }
 }
 
 fn delete_fork(view: &mut ChildView<'_>, branch: Branch) {
     if let Some(stamp) = view.forks.stamp(branch) {
-        put_fork(
-            view,
-            branch,
-            &Delivery::deletion(stamp, view.member.now.wall),
-            ChildWrite::Background,
-        );
+        let tombstone = Delivery::deletion(stamp, view.member.now.wall);
+        put_fork(view, branch, &tombstone, ChildWrite::Background);
     }
 }
 
 pub(super) fn delete_forks_before(view: &mut ChildView<'_>, life: Life) {
-    let ended = view.forks.retained().filter(|(_, it)| life.excludes(it.life));
-    for branch in ended.map(|(_, it)| it.branch).collect::<Vec<_>>() {
+    let ended = view.forks.retained().filter(|(_, history)| life.excludes(history.life));
+    for branch in ended.map(|(_, history)| history.branch).collect::<Vec<_>>() {
         delete_fork(view, branch);
     }
 }

@@ -36,8 +36,9 @@ impl Child {
     /// Returns whether another attempt of the local instance must read the state record.
     pub(in crate::node) fn must_read_again(&self) -> bool {
         let replica = self.stored().replica();
-        replica.is_some_and(|it| it.lacks_value(self.life()))
-            || self.released_state().is_some_and(|it| replica.is_none_or(|known| known.lacks(it)))
+        let is_unseen = |released| replica.is_none_or(|replica| replica.lacks(released));
+        replica.is_some_and(|replica| replica.lacks_value(self.life()))
+            || self.released_state().is_some_and(is_unseen)
     }
 
     /// Returns whether the backend may have state that a new instance would inherit.
@@ -73,8 +74,9 @@ impl Child {
 /// Returns how many replicas a start must read, or `None` for all that are reachable.
 fn read_quorum(view: &ChildView<'_>) -> Option<NonZeroU32> {
     if let Some(size) = view.member.state_quorum(view.child.local()?.spec()) {
-        return Some(size).filter(|it| it.get() > 1);
+        return Some(size).filter(|size| size.get() > 1);
     }
+
     // An unresponsive member must not delay a wake if this member's own replica is current.
     let has_replica = view.member.session.capabilities.as_ref()?.quorum_records;
     let is_voter = view.member.members.own_role() == crate::membership::Role::Voter;
@@ -87,8 +89,11 @@ pub(in crate::node::child) fn read(view: &mut ChildView<'_>) {
     let quorum = read_quorum(view);
     let stored = view.child.stored_mut();
     stored.announce(released);
-    let is_unseen = released.zip(stored.replica()).is_some_and(|(it, known)| known.lacks(it));
+
+    let is_unseen =
+        released.zip(stored.replica()).is_some_and(|(released, replica)| replica.lacks(released));
     let bytes = stored.stored_bytes().max(if is_unseen { UNSEEN_BYTES } else { 0 });
+
     if let Some(local) = view.child.local_mut() {
         let read = view.generators.next_read();
         local.state.machines_mut().loading.begin_read(read);
@@ -103,16 +108,19 @@ pub(in crate::node::child) fn on_read(
     found: Option<Record>,
 ) -> bool {
     view.push(Effect::Changed);
-    let is_awaited = view.child.machines().is_some_and(|it| it.loading.finish_read(read));
+    let is_awaited =
+        view.child.machines().is_some_and(|machines| machines.loading.finish_read(read));
     if !is_awaited || view.child.needs().is_none() {
         return false;
     }
+
     let life = view.child.life();
     let released = view.child.released_state();
     let stored = view.child.stored_mut();
     stored.announce(released);
+
     // An entry that arrived during the read has its value. If this one has none, the backend has lost it.
-    if let Some(replica) = stored.replica_if_any().filter(|it| it.lacks_value(life)) {
+    if let Some(replica) = stored.replica_if_any().filter(|replica| replica.lacks_value(life)) {
         replica.observe_absence();
         match found {
             Some(record) => view.push(Effect::Merge(state_key(view.id), record)),
@@ -135,25 +143,30 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     if view.child.local()?.state.is_outdated() {
         discard_retained_state(view);
     }
+
     let now = view.generators.hlc.last().max(view.member.now.wall.as_millis());
     view.child.stored_mut().holder_known();
     view.child.local_mut()?.state.on_launch(now);
+
     let child = &*view.child;
     let local = child.local()?;
     let replica = child.stored().replica();
     if replica.is_none() && !local.state.has_machines() {
         return None;
     }
+
     let inheritance = child.inheritance(local);
     let head = child.state_head();
-    let content = head.map(|it| it.content);
+    let content = head.map(|head| head.content);
+
     let writing = local.state.writing();
     let continues = local.state.has_machines() && writing.can_continue(local.attempt(), head);
-    let new_writer =
-        (!continues).then(|| replica.map_or(Writer::NONE, |it| Writer::new(it, child.life())));
+    let new_writer = (!continues)
+        .then(|| replica.map_or(Writer::NONE, |replica| Writer::new(replica, child.life())));
+
     let retained = local.state.undoing().retained();
     // The write that failed may still be applied.
-    let has_failed_write = retained.is_some_and(|it| view.member.size_error(it).is_none());
+    let has_failed_write = retained.is_some_and(|state| view.member.size_error(state).is_none());
     // The previous attempt's last checkpoint may still be on its way to the backend.
     let pending = writing.unacknowledged().filter(|_| continues).or(retained).cloned();
     let is_behind = inheritance.is_behind && pending.is_none();
@@ -165,6 +178,7 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     let has_failed_handover = has_failed_write && !writing.writer().counts_unconfirmed_checkpoint();
     let has_handover = has_failed_handover || content == Some(Content::Handover);
     let start = loading.begin_attempt(is_behind, has_handover);
+
     if start.ends_wait {
         view.push(Effect::ReportChanged);
     }
@@ -174,6 +188,7 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     if start.loss == Some(Loss::New) {
         report_missing(view, inheritance.state.is_some());
     }
+
     pending.or(inheritance.state)
 }
 
@@ -181,10 +196,11 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
 /// owner may not hear of the announcement.
 pub(super) fn report_unused_announcement(view: &mut ChildView<'_>) {
     let child = &*view.child;
-    let has_read = |it: &Local| it.state.loading().has_requested_read();
-    let Some(local) = child.local().filter(|it| it.attempt() == 0 && has_read(it)) else {
+    let has_read = |local: &Local| local.state.loading().has_requested_read();
+    let Some(local) = child.local().filter(|local| local.attempt() == 0 && has_read(local)) else {
         return;
     };
+
     let inheritance = child.inheritance(local);
     let is_durable = inheritance.is_lost || child.activation().state.is_some();
     let is_reading = child.needs().is_some_and(|needs| needs.state);
@@ -231,10 +247,13 @@ pub(in crate::node::child) fn consume(view: &mut ChildView<'_>) {
     if !local.state.consume() {
         return;
     }
+
     let is_volatile = local.state.is_volatile();
     child.stored_mut().replica_mut().waive();
-    let writer = child.local().map(|it| it.state.writing().writer());
-    let is_replaced = child.state_head().zip(writer).is_some_and(|(head, it)| !it.knows(head));
+
+    let writer = child.local().map(|local| local.state.writing().writer());
+    let is_replaced =
+        child.state_head().zip(writer).is_some_and(|(head, writer)| !writer.knows(head));
     if is_volatile
         && !is_replaced
         && !is_mutated("used state is kept")

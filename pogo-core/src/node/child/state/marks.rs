@@ -50,6 +50,7 @@ fn completion_record(view: &ChildView<'_>, completion: Option<Arc<History>>) -> 
     if completion.is_none() && !view.member.members.all_support(Feature::Sets) {
         return view.child.staged_record(Stage::Done);
     }
+
     // A run that ends by itself still has its instance.
     let is_interrupted = !view.child.has_instance();
     let failure = view.child.local().and_then(|local| local.extras().failure.as_deref());
@@ -73,6 +74,7 @@ pub(in crate::node::child) fn copy_mark(
     {
         return put_if_newer(view, key, record, ChildWrite::StartMarker);
     }
+
     let record = match former {
         Stage::Live => None,
         Stage::Spent(_) => view.child.staged_record(former),
@@ -113,9 +115,10 @@ fn update_spec(
 ) {
     let time = view.generators.hlc.tick(view.member.now.wall);
     let known = view.child.desired();
-    let Some(record) = known.and_then(|it| update(it, view.member.boot, time)) else {
+    let Some(record) = known.and_then(|desired| update(desired, view.member.boot, time)) else {
         return view.bug("cannot serialize a stored spec");
     };
+
     // With the stamp, a store need not read the record first. If it has an older one, the write is repeated.
     let stamp = known.map(Desired::stamp).filter(|_| view.member.session.has_compare_and_set());
     let key = spec_key(view.id);
@@ -126,7 +129,7 @@ fn update_spec(
 
 /// Writes the member crashes that are attributed to the child (R11).
 pub(in crate::node) fn store_crashes(view: &mut ChildView<'_>) {
-    let value = view.child.detail().crashes.to_record().and_then(|it| to_json(&it).ok());
+    let value = view.child.detail().crashes.to_record().and_then(|crashes| to_json(&crashes).ok());
     let record = view.generators.new_record(view.member.now, view.member.boot, value);
     put_if_newer(view, crashes_key(view.id), record, ChildWrite::Crashes);
 }

@@ -32,7 +32,7 @@ pub(in crate::node) struct Received<'a> {
 
 impl<'a> Received<'a> {
     pub(in crate::node) fn decode(record: &'a Record) -> Result<Self, RecordError> {
-        let decoded = record.value.as_ref().map(|it| Entry::decode(record.stamp.version, it));
+        let decoded = record.value.as_ref().map(|value| Entry::decode(record.stamp.version, value));
         let (entry, recipient) = decoded.transpose()?.unzip();
         Ok(Self { record, entry, recipient: recipient.flatten() })
     }
@@ -52,6 +52,7 @@ pub(in crate::node::child) fn merge(
     if !observe_stored(view, record.stamp, entry, bytes, recipient.is_some()) {
         return None;
     }
+
     if recipient == Some(view.member.boot) {
         receive_state(view, record);
     }
@@ -72,15 +73,17 @@ pub(super) fn observe_stored(
         || view.child.rare().alarm.is_some()
         || !view.child.is_ready();
     view.push(if may_change_status { Effect::Changed } else { Effect::Revisit });
+
     let observer = view.child.observer(view.member);
     let replica = view.child.stored_mut().replica_mut();
     let is_new = replica.stamp() < Some(stamp);
     if is_new {
         replica.stored_bytes = bytes;
     }
+
     let loser = replica.observe(stamp, entry, observer);
-    if let Some(loser) = loser.filter(|it| is_new && !(is_addressed && it.version == stamp.version))
-    {
+    let is_addressed_state = |loser: &Entry| is_addressed && loser.version == stamp.version;
+    if let Some(loser) = loser.filter(|loser| is_new && !is_addressed_state(loser)) {
         retain_fork(view, &loser);
     }
     is_new
@@ -133,6 +136,7 @@ pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool)
     let Some(replica) = child.stored_if_any().and_then(StoredState::replica_if_any) else {
         return;
     };
+
     // Without a rollback, the child may have been stopped, collected and created again.
     if (is_rolled_back && exists) || (is_live && replica.is_of_latest_start(life)) {
         replica.observe_absence();
@@ -153,12 +157,14 @@ pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) 
     {
         local.state.end_life();
     }
+
     if is_responsible || view.child.stored().replica().is_some_and(Replica::has_copy) {
         delete_if_ended(view);
     }
     if is_responsible {
         delete_forks_before(view, life);
     }
+
     if let Some(stored) = view.child.stored_if_any() {
         stored.holder_known();
         if let Some(replica) = stored.replica_if_any() {
@@ -170,13 +176,15 @@ pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) 
 /// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
 pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
     // Until the mark of a completion is stored, a successor needs the entry. Without it, the child would run again.
-    if view.child.local().is_some_and(|it| matches!(it.phase(), Phase::Done { until: None })) {
+    if view.child.local().is_some_and(|local| matches!(local.phase(), Phase::Done { until: None }))
+    {
         return;
     }
+
     let life = view.child.life();
     let replica = view.child.stored().replica();
     let has_ended = view.child.live_spec().is_none() && life == life.ended();
-    if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
+    if let Some(tombstone) = replica.and_then(|replica| replica.deletion(life, has_ended)) {
         put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);
     }
 }

@@ -17,7 +17,7 @@ impl Child {
     pub(in crate::node) fn has_alarm_or_completion(&self) -> bool {
         self.rare().alarm.is_some()
             || self.state_head().is_some_and(Entry::has_alarm_change)
-            || self.desired().is_some_and(|it| it.completion().is_some())
+            || self.desired().is_some_and(|desired| desired.completion().is_some())
     }
 }
 
@@ -28,6 +28,7 @@ pub(in crate::node) fn reconcile(view: &mut ChildView<'_>, may_start: bool) {
     if view.is_owner() && view.member.session.is_live() {
         update_copy(view);
     }
+
     let needs_instance = serve_alarm(view) || view.child.is_completion_unpublished();
     if needs_instance && view.is_owner() && view.child.suspension() == Some(Suspension::Idle) {
         if may_start { wake(view) } else { view.push(Effect::Blocked) }

@@ -16,8 +16,9 @@ pub(in crate::node) struct RecordWrite(Put, ChildWrite);
 
 impl RecordWrite {
     pub(in crate::node) fn into_parts(self, id: &ChildId) -> (Put, Purpose) {
-        let is_awaited = self.1 != ChildWrite::Background;
-        (self.0, if is_awaited { Purpose::Child(id.clone(), self.1) } else { Purpose::Fact })
+        let Self(put, write) = self;
+        let is_awaited = write != ChildWrite::Background;
+        (put, if is_awaited { Purpose::Child(id.clone(), write) } else { Purpose::Fact })
     }
 }
 

@@ -58,7 +58,7 @@ impl StoredState {
 
     /// Returns the size of the record when this member last saw it.
     pub(in crate::node) fn stored_bytes(&self) -> usize {
-        self.replica().map_or(0, |it| it.stored_bytes)
+        self.replica().map_or(0, |replica| replica.stored_bytes)
     }
 
     /// Returns whether the backend may have state of any life for the child.
@@ -124,8 +124,8 @@ impl StoredState {
     ///
     /// For a tombstone, that needs no data loss. If it has been collected, the next life begins with low stamps (R19).
     pub(in crate::node) fn roll_back(&mut self, has_lost_data: bool) {
-        if let Some(replica) =
-            self.replica.as_mut().filter(|it| has_lost_data || it.deleted_until().is_some())
+        if let Some(replica) = &mut self.replica
+            && (has_lost_data || replica.deleted_until().is_some())
         {
             replica.roll_back();
         }
@@ -139,7 +139,8 @@ impl Child {
 
     /// Returns whether a later instance may inherit the final state of `local`. A rollback can bring back a pruned child.
     pub(in crate::node::child) fn keeps_state_of(&self, local: &Local) -> bool {
-        let has_future = self.desired().is_some_and(|it| it.spec().is_some() || it.is_pruned());
+        let has_future =
+            self.desired().is_some_and(|desired| desired.spec().is_some() || desired.is_pruned());
         has_future && !self.has_outlived(local)
     }
 
@@ -159,7 +160,7 @@ impl Child {
         let keeps_value = self.local().is_some_and(Local::is_instance);
         let has_copy = self.stored().replica().is_some_and(Replica::has_copy);
         let spec = self.live_spec().map(|(spec, _)| spec);
-        let defers_to_store = has_copy && spec.is_some_and(|it| member.defers_to_store(it));
+        let defers_to_store = has_copy && spec.is_some_and(|spec| member.defers_to_store(spec));
         Observer { life: self.life(), is_live: spec.is_some(), keeps_value, defers_to_store }
     }
 
@@ -170,14 +171,15 @@ impl Child {
 
     /// Returns whether the history has the completion of the live spec version.
     pub(super) fn is_completion_unpublished(&self) -> bool {
-        let head = self.state_head().filter(|it| it.history.is_completion);
-        head.is_some_and(|it| it.history.life.at == self.life().at) && self.live_spec().is_some()
+        let head = self.state_head().filter(|head| head.history.is_completion);
+        head.is_some_and(|head| head.history.life.at == self.life().at)
+            && self.live_spec().is_some()
     }
 
     /// Returns the size of this member's copy of the state, if the child is suspended and the backend has that entry.
     pub(in crate::node) fn spare_copy_bytes(&self) -> Option<usize> {
         let head = self.state_head().filter(|_| self.local().is_none())?;
-        let is_stored = self.stored().stamp().is_some_and(|it| it.version == head.version);
+        let is_stored = self.stored().stamp().is_some_and(|stamp| stamp.version == head.version);
         self.suspension().filter(|_| is_stored)?;
         head.value_bytes()
     }
@@ -188,8 +190,10 @@ impl Child {
         if replica.is_lost(self.life(), &self.live_spec()?.0.kind) {
             return Some(STATE_WAS_LOST.to_owned());
         }
+
         // The mark says nothing about an entry that has replaced the one that it names.
-        let marked = Some(self.activation()).filter(|it| it.is_undecodable)?.state?;
+        let marked =
+            Some(self.activation()).filter(|activation| activation.is_undecodable)?.state?;
         (replica.head(self.life())?.history.sequence() == marked)
             .then(|| STATE_IS_UNDECODABLE.to_owned())
     }
@@ -214,15 +218,16 @@ impl Child {
 
     /// Returns what the next attempt of `local` would inherit from the backend.
     pub(in crate::node) fn inheritance(&self, local: &Local) -> Inheritance {
-        let replica = self.stored().replica();
-        replica.map(|it| it.inheritance(self.life(), &local.spec().kind)).unwrap_or_default()
+        let Some(replica) = self.stored().replica() else { return Inheritance::default() };
+        replica.inheritance(self.life(), &local.spec().kind)
     }
 
     /// Returns the highest sequence number that a release announces. Releases to other members
     /// count too: their receiver may be gone, and reports can arrive before the state record.
     /// The spec record of a child that has been idle counts as a release (R32).
     pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
-        let is_current = |it: &&Report| !self.life().has_outlived(SpecPosition::of(it.version));
+        let is_current =
+            |report: &&Report| !self.life().has_outlived(SpecPosition::of(report.version));
         let announced = self.releases().filter(is_current).filter_map(Report::released_state);
         announced.max().max(self.activation().state)
     }
@@ -233,7 +238,7 @@ impl Child {
         let stored = self.stored();
         stored.is_woken_here
             && !self.is_reported()
-            && self.state_head().is_some_and(|it| Some(it.history.sequence()) == idle)
+            && self.state_head().is_some_and(|head| Some(head.history.sequence()) == idle)
     }
 
     /// Returns the sequence number of the newest state that no attempt has consumed.
@@ -245,7 +250,8 @@ impl Child {
     /// A release announces that number, so that the successor rejects the handover as too old.
     pub(in crate::node::child) fn unstored_consumption(&self) -> Option<StateSequence> {
         let stored = self.stored();
-        let head = self.state_head().filter(|it| stored.is_repair_refused && !it.has_state())?;
+        let head =
+            self.state_head().filter(|head| stored.is_repair_refused && !head.has_state())?;
         (stored.stamp()?.version != head.version).then(|| head.history.sequence())
     }
 }

@@ -36,22 +36,26 @@ pub(in crate::node::child) fn merge_summary(
     if view.child.stored().stamp() >= Some(stamp) {
         return after;
     }
+
     // The feed can deliver this member's own write before the response.
-    let write = view.child.local().and_then(|it| it.state.writing().write());
-    if let Some(record) = write.and_then(|it| summary.complete(&it.state)) {
+    let write = view.child.local().and_then(|local| local.state.writing().write());
+    if let Some(record) = write.and_then(|write| summary.complete(&write.state)) {
         view.push(Effect::Merge(state_key(view.id), record));
         return after;
     }
+
     let report = |error| view.emit_event(Event::garbage(&state_key(view.id), &error));
     let Ok(entry) = Entry::of_summary(summary).map_err(report) else { return after };
+
     let unknown = Replica::default();
     let observer = view.child.observer(view.member);
     let replica = view.child.stored().replica().unwrap_or(&unknown);
     let must_read = replica.needs_value(&entry, observer);
     // A run must be fenced before its member has rejoined. Afterwards it could pass for a start-first overlap.
-    let is_urgent = view.child.local().is_some_and(|it| it.run().is_some())
+    let is_urgent = view.child.local().is_some_and(|local| local.run().is_some())
         && !view.member.session.is_live()
         && !replica.needs_value(&entry, Observer { keeps_value: false, ..observer });
+
     if !must_read || is_urgent {
         view.generators.observe_stamp(stamp);
         observe_stored(view, stamp, Some(entry), summary.bytes(), false);
@@ -63,6 +67,7 @@ pub(in crate::node::child) fn merge_summary(
     } else {
         repair(view);
     }
+
     after.is_reading = may_delay_launch(view.child) && (must_read || view.child.must_read_again());
     if after.is_reading {
         read(view);
@@ -76,7 +81,7 @@ pub(in crate::node::child) fn merge_summary(
 fn may_delay_launch(child: &Child) -> bool {
     let Some((local, needs)) = child.local().zip(child.needs()) else { return false };
     // The predecessor of a start-first child keeps writing, so this would postpone the start indefinitely.
-    let overlaps =
-        local.spec().handover == Handover::StartFirst && child.reports().any(|it| it.is_running());
+    let overlaps = local.spec().handover == Handover::StartFirst
+        && child.reports().any(|report| report.is_running());
     !(overlaps && needs.state)
 }

@@ -51,11 +51,13 @@ pub(super) fn may_undo_stop(view: &ChildView<'_>, then: AfterExport) -> bool {
 pub(super) fn may_restart_with_state(view: &ChildView<'_>, then: AfterExport) -> bool {
     let child = &*view.child;
     let Some(((spec, version), local)) = child.live_spec().zip(child.local()) else { return false };
+
     let is_replaced = matches!(then, AfterExport::Release { .. } | AfterExport::Drop)
         && version != local.version()
         && !child.is_held_elsewhere()
         && (&spec.kind, spec.resolved_exclusivity(), &spec.placement)
             == (&local.spec().kind, local.spec().resolved_exclusivity(), &local.spec().placement);
+
     (then == AfterExport::Restart || is_replaced)
         && !child.has_outlived(local)
         && may_stay(view, local)
@@ -76,7 +78,7 @@ pub(in crate::node::child) fn stays_after_exit(
     state: Option<&Bytes>,
 ) -> bool {
     may_undo_stop(view, AfterExport::Drop)
-        && view.child.machines().is_some_and(|it| it.undoing.stays_after_exit(state))
+        && view.child.machines().is_some_and(|machines| machines.undoing.stays_after_exit(state))
 }
 
 /// Keeps state in memory for the next attempt of the local instance.
@@ -87,6 +89,7 @@ pub(super) fn retain_state(view: &mut ChildView<'_>, state: Bytes, error: &str) 
         reason: format!("its state cannot be stored, so it stays on this member: {error}"),
         is_too_large: member.size_error(&state).is_some(),
     };
+
     let machines = local.state.machines_mut();
     machines.undoing.undo(state, failure, member.now.mono, member.config.restart.quarantine_retry);
     machines.writing.cancel();
@@ -94,7 +97,7 @@ pub(super) fn retain_state(view: &mut ChildView<'_>, state: Bytes, error: &str) 
 
 /// Ends the report of an undone stop after a successful write.
 pub(super) fn clear_store_error(view: &mut ChildView<'_>, has_state: bool) {
-    if view.child.machines().is_some_and(|it| it.undoing.on_written(has_state)) {
+    if view.child.machines().is_some_and(|machines| machines.undoing.on_written(has_state)) {
         view.publish();
     }
 }
@@ -108,7 +111,7 @@ pub(in crate::node) fn allow_store_attempt(view: &mut ChildView<'_>) {
 
 /// Reports a loss if the local instance has retained state that no run will inherit.
 pub(super) fn discard_retained_state(view: &mut ChildView<'_>) {
-    let retained = view.child.machines().and_then(|it| it.undoing.release());
+    let retained = view.child.machines().and_then(|machines| machines.undoing.release());
     if retained.is_some() && view.child.live_spec().is_some() {
         view.report_state_lost(
             "the state could not be stored, and this member no longer owns the child",

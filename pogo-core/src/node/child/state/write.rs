@@ -27,15 +27,17 @@ pub(super) fn send(view: &mut ChildView<'_>, write: Write) {
 /// Like [`send`], but the write replaces the record `stored`.
 pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Option<Stamp>) {
     if let Step::Alarm(content) = &mut write.step {
-        let state = view.child.local().and_then(|it| unchanged_state(view.child, it));
+        let state = view.child.local().and_then(|local| unchanged_state(view.child, local));
         (write.state, *content) = state.unwrap_or((Bytes::new(), Content::Empty));
     }
+
     let quorum = quorum_for(view, write.step);
     // An unranked checkpoint has the same position in the history as an alarm change.
     let is_unranked = write.step == Step::Checkpoint && !write.is_ranked;
     let step = if is_unranked { Step::Alarm(Content::Checkpoint) } else { write.step };
     let entry = append(view, write.state.clone(), write.alarm, step, quorum.is_some(), stored);
     let Some(entry) = entry else { return };
+
     let record = match write.legacy_recipient {
         None => entry.to_record(),
         Some(to) => entry.to_legacy_record(to),
@@ -62,8 +64,8 @@ pub(super) fn quorum_for(view: &ChildView<'_>, step: Step) -> Option<NonZeroU32>
 /// Returns the state that an alarm change of `local` repeats.
 fn unchanged_state(child: &Child, local: &Local) -> Option<(Bytes, Content)> {
     let writing = local.state.writing();
-    let head = child.state_head().filter(|it| writing.writer().knows(it));
-    let stored = head.and_then(|it| Some((child.inheritance(local).state?, it.content)));
+    let head = child.state_head().filter(|head| writing.writer().knows(head));
+    let stored = head.and_then(|head| Some((child.inheritance(local).state?, head.content)));
     stored.or_else(|| Some((writing.checkpoint()?.clone(), Content::Checkpoint)))
 }
 
@@ -76,7 +78,7 @@ pub(super) fn append_unawaited(
     let writing = view.child.local()?.state.writing();
     let alarm = if step == Step::Final(Content::Empty) {
         // The entry descends from the write in flight.
-        writing.write().and_then(|it| it.alarm)
+        writing.write().and_then(|write| write.alarm)
     } else {
         writing.writer().alarm()
     };
@@ -96,15 +98,18 @@ fn append(
     let member = view.member;
     let has_older_member = !member.members.all_support(Feature::StateHistory)
         || member.session.older_member_until > member.now.mono;
+
     let local = view.child.local()?;
     let life = view.child.life_of(local);
     let kind = local.spec().kind.clone();
     let alarm = alarm.unwrap_or_else(|| view.child.stored_alarm(&kind));
+
     let (local, known) = view.child.local_and_stored()?;
     let replica = known.replica_mut();
     let author = Author { boot: member.boot, launched: local.state.launched(), has_older_member };
     let draft = Draft { kind, life, step, needs_quorum, state, alarm };
     let stored = replica.stamp().max(found);
+
     let entry = local.state.machines_mut().writing.append(replica, draft, author, stored);
     entry.inspect_err(|_| view.bug("cannot serialize a child's state")).ok()
 }

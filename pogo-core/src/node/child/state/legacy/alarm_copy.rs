@@ -43,7 +43,9 @@ impl AlarmCopy {
 
     /// Returns whether the record has no alarm of an earlier life or another kind.
     pub(super) fn is_current(&self, kind: &Kind, life: Life) -> bool {
-        self.value.as_ref().is_none_or(|it| it.kind == *kind && !life.has_outlived(it.spec))
+        self.value
+            .as_ref()
+            .is_none_or(|record| record.kind == *kind && !life.has_outlived(record.spec))
     }
 
     /// Returns the alarm of this record, if it replaces the alarm `in_history`.
@@ -55,7 +57,7 @@ impl AlarmCopy {
     ) -> Option<Alarm> {
         let Version { hlc, author, .. } = self.stamp.version;
         let decides = self.is_current(kind, life)
-            && in_history.is_none_or(|it| author != COPY_AUTHOR && hlc >= it.changed);
+            && in_history.is_none_or(|alarm| author != COPY_AUTHOR && hlc >= alarm.changed);
         decides.then(|| match self.due_time() {
             Some(at) => Alarm { at: Some(at), changed: hlc },
             None => Alarm { at: None, ..in_history.unwrap_or_default() },
@@ -71,8 +73,9 @@ impl AlarmCopy {
     ) -> Option<Record> {
         let record = alarm.at.map(|at| AlarmRecord { at, kind, spec: life.at });
         let value = record.as_ref().map(to_json).transpose().ok()?;
+
         // With the current time, a late copy could replace a newer alarm that this member has not received.
-        let above = known.map_or(0, |it| it.stamp.version.hlc.saturating_add(1));
+        let above = known.map_or(0, |copy| copy.stamp.version.hlc.saturating_add(1));
         let version = Version::of(alarm.changed.max(above), COPY_AUTHOR, value.as_deref());
         Some(Record { stamp: Stamp { version, stage: Stage::Live }, value })
     }

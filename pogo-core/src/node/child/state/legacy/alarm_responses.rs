@@ -25,7 +25,7 @@ pub(in crate::node::child) fn on_copy_written(
 /// Repeats an awaited copy above the record of an earlier holder. It must not replace the alarm of a successor.
 pub(in crate::node::child) fn on_copy_conflict(view: &mut ChildView<'_>, stamp: Stamp) {
     let overlaps = view.is_owner()
-        && view.child.local().is_some_and(|it| it.spec().handover == Handover::StartFirst);
+        && view.child.local().is_some_and(|local| local.spec().handover == Handover::StartFirst);
     if view.child.is_held_elsewhere() && !overlaps {
         on_copy_written(view, stamp, Some("another instance has set a newer alarm"));
     } else if let Some(write) = finish_copy(view, stamp) {

@@ -39,7 +39,8 @@ pub(in crate::node::child) fn update_copy(view: &mut ChildView<'_>) {
     let child = &*view.child;
     let Some((spec, _)) = child.live_spec() else { return };
     let alarm = child.stored_alarm(&spec.kind);
-    let copy = child.alarm_copy().filter(|it| it.is_current(&spec.kind, child.life()));
+    let copy = child.alarm_copy().filter(|copy| copy.is_current(&spec.kind, child.life()));
+
     if alarm.at != copy.and_then(AlarmCopy::due_time)
         && child.unacknowledged_alarm().is_none()
         && let Some(record) = child.next_copy(alarm)

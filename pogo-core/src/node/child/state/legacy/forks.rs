@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub(in crate::node::child) fn reads_no_forks(view: &ChildView<'_>, member: BootId) -> bool {
-    view.member.members.get(member).is_some_and(|it| !it.supports(Feature::StateHistory))
+    view.member.members.get(member).is_some_and(|member| !member.supports(Feature::StateHistory))
 }
 
 /// Returns the write that passes `state` to the member `to`. It is retried until it is stored.

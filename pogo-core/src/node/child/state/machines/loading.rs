@@ -104,6 +104,7 @@ impl Loading {
         let loss = if self.is_behind { Loss::Known } else { Loss::New };
         let start =
             AttemptStart { ends_wait: self.awaits_operator(), loss: is_behind.then_some(loss) };
+
         self.phase = if is_behind || has_handover { Phase::Unconsumed } else { Phase::Settled };
         self.is_behind = is_behind;
         self.usage = None;

@@ -71,7 +71,7 @@ impl Undoing {
         now: Timestamp,
         longest_delay: Duration,
     ) {
-        let delay = self.undone.as_ref().map_or(FIRST_DELAY, |it| it.delay * 2);
+        let delay = self.undone.as_ref().map_or(FIRST_DELAY, |undone| undone.delay * 2);
         let delay = delay.min(longest_delay.max(FIRST_DELAY));
         let phase = Phase::Failing(failure);
         self.undone = Some(Box::new(Undone { phase, delay, next_attempt: now + delay }));
@@ -98,7 +98,8 @@ impl Undoing {
     /// A write without state shows only that the backend works again. It says nothing about a state that was too large.
     pub(in crate::node::child) fn on_written(&mut self, has_state: bool) -> bool {
         let Some(undone) = &mut self.undone else { return false };
-        let recovers = matches!(&undone.phase, Phase::Failing(it) if has_state || !it.is_too_large);
+        let recovers =
+            matches!(&undone.phase, Phase::Failing(failure) if has_state || !failure.is_too_large);
         if recovers {
             undone.phase = Phase::Recovered;
         }

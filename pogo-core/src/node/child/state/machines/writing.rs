@@ -109,21 +109,22 @@ impl Writing {
 
     /// Returns the latest checkpoint if it is not known to be stored.
     pub(in crate::node::child) fn unacknowledged(&self) -> Option<&Bytes> {
-        let is_checkpoint =
-            |it: &&Write| matches!(it.kind, WriteKind::Commit(_)) && it.step == Step::Checkpoint;
-        let queued = self.queued.as_ref().and_then(|it| it.state.as_ref());
+        let is_checkpoint = |write: &&Write| {
+            matches!(write.kind, WriteKind::Commit(_)) && write.step == Step::Checkpoint
+        };
+        let queued = self.queued.as_ref().and_then(|commit| commit.state.as_ref());
         queued.or_else(|| Some(&self.write().filter(is_checkpoint)?.state))
     }
 
     /// Returns the latest alarm change if it is not known to be stored.
     pub(in crate::node::child) fn unacknowledged_alarm(&self) -> Option<Alarm> {
-        self.queued.as_ref().and_then(|it| it.alarm).or_else(|| self.write()?.alarm)
+        self.queued.as_ref().and_then(|commit| commit.alarm).or_else(|| self.write()?.alarm)
     }
 
     /// Returns whether the attempt with this number can continue the entries of this writer, if `head` is stored.
     pub(in crate::node::child) fn can_continue(&self, attempt: u32, head: Option<&Entry>) -> bool {
         let has_position = attempt > 1 || self.writer != Writer::NONE;
-        has_position && !self.is_outdated && head.is_none_or(|it| self.writer.knows(it))
+        has_position && !self.is_outdated && head.is_none_or(|head| self.writer.knows(head))
     }
 
     /// Begins an attempt that inherits `checkpoint`. A new `writer` drops the writes of earlier attempts.
@@ -192,7 +193,7 @@ impl Writing {
 
     /// Removes the write that has got its response, unless a later one has replaced the attempt `sequence`.
     pub(in crate::node::child) fn finish(&mut self, sequence: StateSequence) -> Option<Write> {
-        self.write().filter(|it| it.sequence == sequence)?;
+        self.write().filter(|write| write.sequence == sequence)?;
         self.take_write()
     }
 
@@ -208,6 +209,7 @@ impl Writing {
         if write.sequence != failure.sequence {
             return AfterFailure::Obsolete;
         }
+
         write.may_have_applied |= failure.may_have_applied;
         match write.kind {
             WriteKind::Commit(_) if !failure.commits_wait && !write.may_have_applied => {
