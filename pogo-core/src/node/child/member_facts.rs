@@ -78,6 +78,7 @@ impl MemberFacts<'_> {
         let Some(quorum @ Requirement::Quorum { .. }) = self.requirement_of(spec) else {
             return true;
         };
+
         let facts = Facts {
             me: self.boot,
             now: self.now.mono,
@@ -91,8 +92,8 @@ impl MemberFacts<'_> {
     /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
     /// results that were read last (R17).
     pub(super) fn takeover_time(&self, local: &Local) -> Timestamp {
-        let until =
-            self.requirement_of(local.spec()).map(|it| self.liveness.until(it, self.members));
+        let requirement = self.requirement_of(local.spec());
+        let until = requirement.map(|requirement| self.liveness.until(requirement, self.members));
         let grace = self.liveness.backend.grace_after_loss(self.confirmed_shutdown(local));
         until.unwrap_or(Timestamp::MAX) + grace
     }
@@ -127,16 +128,19 @@ impl MemberFacts<'_> {
 
     /// Returns an error message if `state` is too large to store.
     pub(super) fn size_error(&self, state: &[u8]) -> Option<String> {
-        let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        let len = state.len();
+        let capabilities = self.session.capabilities.as_ref();
+        let limit = capabilities.map_or(STATE_BYTES, |capabilities| capabilities.max_value_bytes);
         let limit = limit.min(STATE_BYTES);
+
+        let len = state.len();
         (len > limit)
             .then(|| format!("the state has {len} bytes, but the backend allows at most {limit}"))
     }
 
     /// Returns whether the backend accepts state. Gossip does so even while a disk fails (R3).
     pub(in crate::node) fn can_store(&self) -> bool {
-        let is_store = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
+        let capabilities = self.session.capabilities.as_ref();
+        let is_store = capabilities.is_some_and(|capabilities| capabilities.lease_ttl.is_some());
         let is_degraded = is_store && self.session.health != Health::Healthy;
         self.session.is_live() && !is_degraded && !self.send_queue.is_state_failing()
     }

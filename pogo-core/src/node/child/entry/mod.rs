@@ -82,7 +82,7 @@ impl Child {
 
     pub(in crate::node) fn detail(&self) -> &Detail {
         static NONE: Detail = Detail::new();
-        self.extension.as_ref().and_then(|it| it.detail.as_deref()).unwrap_or(&NONE)
+        self.extension.as_ref().and_then(|extension| extension.detail.as_deref()).unwrap_or(&NONE)
     }
 
     /// Returns the details, allocating them if needed. [`Child::tidy`] frees them once they are
@@ -99,7 +99,7 @@ impl Child {
     /// Returns what this member knows about the child's state record.
     pub(in crate::node) fn stored(&self) -> &StoredState {
         static NONE: StoredState = StoredState::NONE;
-        self.extension.as_ref().map_or(&NONE, |it| &it.state)
+        self.extension.as_ref().map_or(&NONE, |extension| &extension.state)
     }
 
     pub(super) fn stored_mut(&mut self) -> &mut StoredState {
@@ -129,15 +129,16 @@ impl Child {
                 detail.has_moved_away = false;
             }
             self.stored_mut().holder_known();
-            self.change_rare(|it| {
-                it.terminated = None;
-                it.former = None;
-                it.holds.retain(|hold| !matches!(hold, StartHold::Yielded { .. }));
+            self.change_rare(|rare| {
+                rare.terminated = None;
+                rare.former = None;
+                rare.holds.retain(|hold| !matches!(hold, StartHold::Yielded { .. }));
             });
         }
-        self.extension.take_if(|it| {
-            it.detail.take_if(|detail| detail.is_empty());
-            it.detail.is_none() && it.state == StoredState::NONE
+
+        self.extension.take_if(|extension| {
+            extension.detail.take_if(|detail| detail.is_empty());
+            extension.detail.is_none() && extension.state == StoredState::NONE
         });
     }
 
@@ -178,6 +179,7 @@ impl Child {
         let mut first = Rare::NONE;
         let known = self.detail_if_any().and_then(|detail| detail.rare.as_deref_mut());
         let answer = change(known.unwrap_or(&mut first));
+
         if !first.is_empty() {
             self.detail_mut().rare = Some(Box::new(first));
         } else if let Some(detail) = self.detail_if_any() {
@@ -282,7 +284,7 @@ impl Child {
 
     /// Returns the local instance if `run` is its current run. Inputs from other runs are late, and have no effect.
     pub(super) fn local_with(&mut self, run: RunId) -> Option<&mut Local> {
-        self.local_mut().filter(|it| it.run() == Some(run))
+        self.local_mut().filter(|local| local.run() == Some(run))
     }
 
     /// Returns the phase of the local instance.

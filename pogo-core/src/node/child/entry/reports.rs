@@ -109,13 +109,17 @@ impl Child {
             CompactReport::Starting => (ReportPhase::Starting, false),
             CompactReport::Running { saw_ready } => (ReportPhase::Running, saw_ready),
         };
+
         let version = self.desired()?.version;
-        let restarts = 0;
-        let failures = 0;
-        let token = None;
-        let endpoint = None;
-        let more = None;
-        let report = Report { version, phase, restarts, failures, token, endpoint, more };
+        let report = Report {
+            version,
+            phase,
+            restarts: 0,
+            failures: 0,
+            token: None,
+            endpoint: None,
+            more: None,
+        };
         Some(RemoteReport { by: self.owner()?, report, since, saw_ready })
     }
 
@@ -127,6 +131,7 @@ impl Child {
         } else {
             CompactReport::Starting
         };
+
         let is_compact = self.expand(compact, seen.since).as_ref() == Some(seen);
         if is_compact {
             self.compact = Some(compact);
@@ -138,7 +143,7 @@ impl Child {
     /// Compacts the list of reports if it has a single entry that qualifies.
     fn fold_list(&mut self) {
         let is_alone = |list: &&mut Vec<RemoteReport>| list.len() == 1;
-        let list = self.detail_if_any().map(|it| &mut it.reports).filter(is_alone);
+        let list = self.detail_if_any().map(|detail| &mut detail.reports).filter(is_alone);
         if let Some(list) = list.map(std::mem::take)
             && !list.first().is_some_and(|seen| self.fold(seen))
         {
@@ -162,6 +167,7 @@ impl Child {
         if !self.is_reported() && self.fold(&seen) {
             return;
         }
+
         let compact = self.compact_report();
         self.compact = None;
         let list = &mut self.detail_mut().reports;
@@ -177,20 +183,22 @@ impl Child {
                 .filter(|seen| seen.by == by)
                 .inspect(|_| self.compact = None);
         }
+
         let list = &mut self.detail_if_any()?.reports;
-        Some(list.remove(list.iter().position(|seen| seen.by == by)?))
+        let index = list.iter().position(|seen| seen.by == by)?;
+        Some(list.remove(index))
     }
 
     /// Records that a member withdrew its report without crashing, and so may have stored state.
     pub(in crate::node) fn note_report_withdrawn(&mut self, by: BootId) {
         // Another spec version may have been terminated, which deletes its state.
         let wanted = self.live_spec().map(|(_, version)| version);
-        let held_it = |seen: Cow<'_, RemoteReport>| {
+        let may_have_stored = |seen: Cow<'_, RemoteReport>| {
             let is_unheard = |to| self.report_by(to).is_none();
             (seen.is_holder() || seen.report.released_to().is_some_and(is_unheard))
                 && Some(seen.report.version) == wanted
         };
-        if self.local().is_none() && self.report_by(by).is_some_and(held_it) {
+        if self.local().is_none() && self.report_by(by).is_some_and(may_have_stored) {
             self.stored_mut().holder_vanished();
         }
     }
@@ -206,18 +214,20 @@ impl Child {
         if let Some(stored) = self.stored_if_any().filter(|_| report.is_some()) {
             stored.holder_known();
         }
-        self.has_run |= report.as_ref().is_some_and(|it| it.phase == ReportPhase::Running);
+        self.has_run |= report.as_ref().is_some_and(|report| report.phase == ReportPhase::Running);
+
+        let is_new = |report: &Report| {
+            former.as_ref().is_none_or(|former| {
+                (&former.report.phase, former.report.version) != (&report.phase, report.version)
+            })
+        };
+        let has_changed = report.as_ref().is_some_and(is_new);
+
         // If an offered instance disappears, this member may have missed its release.
         let recipient = |seen: &RemoteReport| {
             let offered = seen.report.offer().filter(|_| report.is_none());
             seen.report.released_to().or_else(|| offered.map(|offer| offer.to))
         };
-        let is_new = |report: &Report| {
-            former.as_ref().is_none_or(|it| {
-                (&it.report.phase, it.report.version) != (&report.phase, report.version)
-            })
-        };
-        let has_changed = report.as_ref().is_some_and(is_new);
         if let Some(to) = former.as_ref().and_then(recipient)
             && report.as_ref().and_then(Report::released_to) != Some(to)
             && to != by
@@ -225,15 +235,17 @@ impl Child {
         {
             self.hold_start(StartHold::WithdrawnRelease { recipient: to, at: now });
         } else if has_changed && self.awaits_report_by(by) {
-            self.change_rare(|it| it.holds.retain(|hold| hold.awaited_member() != Some(by)));
+            self.change_rare(|rare| rare.holds.retain(|hold| hold.awaited_member() != Some(by)));
         }
+
         let Some(report) = report else {
             self.fold_list();
             if !self.is_reported() {
-                self.change_rare(|it| it.terminated = None);
+                self.change_rare(|rare| rare.terminated = None);
             }
             return;
         };
+
         let (since, saw_ready) = former.map_or((now, false), |former| {
             let was = &former.report;
             if !has_changed {

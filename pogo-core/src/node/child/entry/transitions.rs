@@ -25,13 +25,15 @@ impl Child {
     /// Updates what depends on the spec record, which has just been replaced.
     pub(in crate::node) fn on_spec_replaced(&mut self, former: FormerSpec, me: BootId) {
         let has_ended = self.live_spec().is_none();
-        self.change_rare(|it| {
-            it.terminated =
-                former.terminated.or_else(|| it.terminated.take().filter(|_| has_ended));
+        self.change_rare(|rare| {
+            rare.terminated =
+                former.terminated.or_else(|| rare.terminated.take().filter(|_| has_ended));
         });
+
         let should_run = self.suspension().is_none();
         // The wait for a suspended child to start again is not downtime.
         self.has_run &= !has_ended && should_run;
+
         let is_woken_here = former.was_idle && should_run && self.owner() == Some(me);
         if let Some(stored) = self.stored_if_any() {
             stored.set_woken_here(is_woken_here);
@@ -51,10 +53,10 @@ impl Child {
 
     /// Delays this member's next start of the child.
     pub(in crate::node) fn hold_start(&mut self, hold: StartHold) {
-        self.change_rare(|it| {
-            it.holds.retain(|earlier| !hold.replaces(*earlier));
-            it.holds.reserve_exact(1);
-            it.holds.push(hold);
+        self.change_rare(|rare| {
+            rare.holds.retain(|earlier| !hold.replaces(*earlier));
+            rare.holds.reserve_exact(1);
+            rare.holds.push(hold);
         });
     }
 
@@ -65,7 +67,7 @@ impl Child {
 
     /// Sets the failures that the next local instance inherits.
     pub(in crate::node) fn inherit_failures(&mut self, failures: Box<FailureHistory>) {
-        self.change_rare(|it| it.former = Some(failures));
+        self.change_rare(|rare| rare.former = Some(failures));
     }
 
     /// Sets or removes the reason why the member `by` cannot run the child (R31).

@@ -17,17 +17,20 @@ pub(super) fn lacks_claim(view: &ChildView<'_>) -> bool {
 pub(in crate::node) fn on_claim_outcome(view: &mut ChildView<'_>, outcome: ClaimOutcome) {
     let Some(change) = stop::apply_claim_outcome(view, outcome) else { return };
     view.push(Effect::Changed);
+
     match change {
         ClaimChange::Granted => {
             // Publish that the wait is over before launching. Otherwise peers would not attribute a
             // member crash to this start (R11).
-            let was_refused = view.child.local().is_some_and(|it| it.extras().waits_for.is_some());
+            let was_refused =
+                view.child.local().is_some_and(|local| local.extras().waits_for.is_some());
             on_claim_error(view, None);
             view.child.change_needs(|needs| {
                 needs.claim = false;
                 needs.report |= was_refused;
                 needs.state |= was_refused;
             });
+
             // Another member may have run the child during the wait, and the feed may not show its state yet.
             if was_refused && view.child.needs().is_some() {
                 state::read(view);
@@ -43,6 +46,7 @@ pub(in crate::node) fn on_claim_outcome(view: &mut ChildView<'_>, outcome: Claim
             } else if view.child.needs().is_some() {
                 drop_local(view, "dropped: another member holds the claim");
             }
+
             // Retry later in case the feed misses the `ClaimFree` event.
             view.wait_until(Some(view.member.now.mono + view.member.config.sync_interval));
         }

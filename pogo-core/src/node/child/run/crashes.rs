@@ -35,7 +35,8 @@ pub(super) fn delay(
     let crashes = &view.child.detail().crashes;
     let waited = if has_moved { crashes.age(member.now.wall) } else { Duration::ZERO };
     let suspicion = crashes.suspicion(local.version);
-    let (why, phase) = match suspicion.map(|it| (it.measure, it)) {
+
+    let (why, phase) = match suspicion.map(|suspicion| (suspicion.measure, suspicion)) {
         _ if crashes.are_too_many(local.version, member.members.name(member.boot)) => {
             let count = crashes.against(local.version);
             let why = format!("{count} members crashed while starting this child");
@@ -63,10 +64,12 @@ pub(super) fn delay(
         }
         Some(_) | None => return waits,
     };
+
     let own_end = waits.as_ref().and_then(Phase::retries_at).unwrap_or(now);
     if phase.retries_at() <= Some(own_end) {
         return waits;
     }
+
     local.failures.blame(&member.config.restart, why);
     Some(phase)
 }
@@ -89,6 +92,7 @@ fn limited_quarantine(view: &mut ChildView<'_>, extra_delays: u32, limit: Durati
     // Children that started together share the blame for a crash, so retry them at different times.
     let spread = u64::try_from((limit / 4).as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
     let jitter = Duration::from_nanos(view.generators.rng.next_u64() % spread);
+
     let latest = view.member.now.mono + limit.saturating_sub(jitter);
     latest.min(quarantine_until(view) + later)
 }
@@ -97,6 +101,7 @@ fn limited_quarantine(view: &mut ChildView<'_>, extra_delays: u32, limit: Durati
 pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
     view.push(Effect::Changed);
     let was_recorded = view.child.crashes_mut().retract_crash(boot);
+
     if let Some(local) = view.child.local_mut()
         && let Phase::Quarantined { until } = &mut local.phase
         && !local.failures.is_excessive(&view.member.config.restart)
@@ -104,6 +109,7 @@ pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
         *until = view.member.now.mono;
     }
     end_wait_for_turn(view);
+
     if was_recorded && view.is_owner() {
         state::store_crashes(view);
     }

@@ -49,11 +49,12 @@ impl Child {
         // A child that also fails after its move was undone has a problem of its own.
         let has_returned = self.detail().has_moved_away && self.has_rejections();
         // A forwarded orphan may have been failing, or may never have run (R21).
-        let release = release.filter(|it| !it.offer().is_some_and(Offer::is_forwarding));
+        let release = release.filter(|report| !report.offer().is_some_and(Offer::is_forwarding));
         let was_healthy = release.is_some_and(|report| report.failures == 0)
             || self.reports().any(|seen| seen.is_running() && seen.report.failures == 0);
+
         // A replacement does not show that this member can run the child.
-        let is_unproven = |it: &Local| it.is_on_probation && !it.failures.is_clear();
+        let is_unproven = |local: &Local| local.is_on_probation && !local.failures.is_clear();
         (was_healthy && !has_returned) || self.local().is_some_and(is_unproven)
     }
 }
@@ -92,11 +93,12 @@ pub(in crate::node) fn on_checked(
     spec: &ChildSpec,
     result: Result<(), String>,
 ) {
-    let is_current =
-        view.child.live_spec().is_some_and(|(it, _)| it.kind == spec.kind && it.args == spec.args);
+    let live = view.child.live_spec();
+    let is_current = live.is_some_and(|(live, _)| live.kind == spec.kind && live.args == spec.args);
     if !is_current || view.child.detail().check != Check::Pending {
         return;
     }
+
     view.child.detail_mut().check = if result.is_ok() { Check::Passed } else { Check::Needed };
     view.push(Effect::Revisit);
     match result {
@@ -125,6 +127,7 @@ pub(super) fn reject_after_failure(view: &mut ChildView<'_>, reason: &ExitReason
     let has_alternative = has_alternative_owner(view);
     let Some(local) = view.child.local_mut().filter(|_| has_alternative) else { return false };
     let Some(evidence) = evidence(view.member.config, local, reason) else { return false };
+
     local.failures.attribute_to_member(reason);
     let reason = if let ExitReason::Unstartable(reason) = reason {
         reason.clone()
@@ -191,8 +194,9 @@ fn has_alternative_owner(view: &ChildView<'_>) -> bool {
         .map(|(boot, _)| boot)
         .filter(|boot| *boot != member.boot && !child.is_rejected_by(*boot))
         .peekable();
+
     view.is_owner()
-        && child.local().map(|it| it.version) == child.live_spec().map(|(_, version)| version)
+        && child.local().map(|local| local.version) == child.live_spec().map(|(_, version)| version)
         && others.peek().is_some()
         && others.all(|boot| member.members.reads_rejections(boot))
 }
@@ -202,6 +206,7 @@ pub(in crate::node) fn withdraw_rejection(view: &mut ChildView<'_>) {
     if !view.child.is_rejected_by(view.member.boot) {
         return;
     }
+
     view.note("rejection withdrawn");
     if view.child.detail().check == Check::Pending {
         view.child.detail_mut().check = Check::Needed;

@@ -85,7 +85,8 @@ impl FailureHistory {
     pub(super) fn of(local: Local) -> Option<Box<Self>> {
         let Local { version, failures, phase, is_on_probation: was_on_probation, .. } = local;
         let backoff = failures.backoff_end().map(|until| Phase::Backoff { until });
-        let waits = Some(phase).filter(|it| it.retries_at().is_some()).or(backoff);
+        let waits = Some(phase).filter(|phase| phase.retries_at().is_some()).or(backoff);
+
         (!failures.is_clear()).then(|| {
             Box::new(Self { version, failures, waits, was_elsewhere: false, was_on_probation })
         })
@@ -99,6 +100,7 @@ impl FailureHistory {
     ) -> Option<Box<Self>> {
         let mut failures = Failures::default();
         failures.inherit(report, policy, now);
+
         let until = now + policy.quarantine_retry;
         let waits = Some(Phase::Quarantined { until });
         failures.is_excessive(policy).then(|| {
@@ -115,11 +117,13 @@ impl FailureHistory {
 
     /// Applies the history to a new instance. Returns the backoff or quarantine to resume, if any.
     pub(super) fn apply_to(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
-        let waits = self.waits.filter(|it| it.retries_at() > Some(now));
+        let waits = self.waits.filter(|phase| phase.retries_at() > Some(now));
+
         // A replacement does not show that this member can run the child.
         local.is_on_probation |= self.was_on_probation
             && self.version.hlc == local.version.hlc
             && self.version != local.version;
+
         if self.version != local.version || (self.was_elsewhere && waits.is_none()) {
             return None;
         }
@@ -287,6 +291,7 @@ impl Local {
             Phase::Done { .. } => ReportPhase::Done,
             Phase::Stuck { .. } => ReportPhase::Stuck,
         };
+
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
@@ -294,7 +299,7 @@ impl Local {
 
         let unhealthy =
             self.state.store_error().or(unhealthy.as_ref()).filter(|_| self.is_active()).cloned();
-        let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
+        let offer = offer.filter(|offer| self.is_instance() || offer.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
             self.wait_reason()
         } else if is_charged {

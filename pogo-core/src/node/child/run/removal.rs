@@ -32,6 +32,7 @@ pub(in crate::node) enum DropReason {
 pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
     let is_idle = view.child.suspension() == Some(Suspension::Idle);
     let Some(local) = view.child.local_mut() else { return };
+
     let is_handover = matches!(
         why,
         DropReason::NotWanted
@@ -42,6 +43,7 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
     if is_handover && local.state.is_retained() {
         return pass_on(view, None);
     }
+
     let note = match why {
         // The recipient's idle mark has overtaken its report.
         DropReason::NotWanted if is_idle && matches!(local.phase, Phase::Released { .. }) => {
@@ -81,7 +83,7 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
 /// Cancels a prepared start after an eviction, if it has no attempt, reserved start or announced state to lose.
 /// Another member may run the child before this one rejoins (R22).
 pub(in crate::node) fn cancel_decided_start(view: &mut ChildView<'_>) {
-    let Some(local) = view.child.local().filter(|it| it.is_unstarted()) else { return };
+    let Some(local) = view.child.local().filter(|local| local.is_unstarted()) else { return };
     let inheritance = view.child.inheritance(local);
     if inheritance.is_lost || !inheritance.is_behind {
         drop_local(view, "start cancelled: this member was evicted");
@@ -103,9 +105,11 @@ pub(super) fn drop_local(view: &mut ChildView<'_>, note: &'static str) {
     guard_release(view);
     state::abandon(view);
     view.note(note);
+
     if let Some(local) = view.child.detail_mut().local.take() {
-        view.child.change_rare(|it| it.former = FailureHistory::of(*local));
+        view.child.change_rare(|rare| rare.former = FailureHistory::of(*local));
     }
+
     view.push(Effect::InstanceChanged);
     view.publish();
     view.wait_until(None);
@@ -116,6 +120,7 @@ fn guard_release(view: &mut ChildView<'_>) {
     let child = &*view.child;
     let member = view.member;
     let Some(local) = child.local() else { return };
+
     // The recipient may already see a stopped child started again, or a suspended one woken (R32).
     let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);
     match member.config.exclusivity_of(spec) {
@@ -144,14 +149,15 @@ fn hold_after_release(
 ) -> Option<StartHold> {
     if let Some(recipient) = child.local_release() {
         // The recipient's report may be in transit, or unread because this process was suspended.
-        let has_reported = child.report_by(recipient).is_some_and(|it| it.is_holder());
+        let has_reported = child.report_by(recipient).is_some_and(|seen| seen.is_holder());
         if !has_reported {
             return Some(StartHold::WithdrawnRelease { recipient, at });
         }
     }
+
     if local.attempt == 0 {
         return None;
     }
-    let release = child.reports().find(|it| it.report.released_to() == Some(me))?;
+    let release = child.reports().find(|seen| seen.report.released_to() == Some(me))?;
     Some(StartHold::UsedRelease { author: release.by, at })
 }

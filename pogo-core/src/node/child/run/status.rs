@@ -16,6 +16,7 @@ use crate::{
 pub(in crate::node) fn on_ready(view: &mut ChildView<'_>, run: RunId, endpoint: Option<String>) {
     let endpoint = short_enough(view, endpoint);
     view.push(Effect::Changed);
+
     let Some(local) = view.child.local_with(run) else { return };
     if matches!(local.phase, Phase::Starting { .. }) {
         local.set_endpoint(endpoint);
@@ -37,6 +38,7 @@ fn short_enough(view: &mut ChildView<'_>, endpoint: Option<String>) -> Option<St
     if len <= ENDPOINT_BYTES {
         return endpoint;
     }
+
     let reason = format!("the endpoint has {len} bytes; shorten it to at most {ENDPOINT_BYTES}");
     view.emit_event(Event::garbage(&OwnedKey::Report(view.id.clone()).to_key(), &reason));
     None
@@ -77,7 +79,7 @@ pub(in crate::node) fn on_served(view: &mut ChildView<'_>, run: RunId) {
 
 /// Attributes the imminent failure of a run to its alarm, so that the next run starts promptly and serves requests (R35).
 pub(in crate::node) fn on_alarm_failed(view: &mut ChildView<'_>, run: RunId) {
-    if let Some(local) = view.child.local_with(run).filter(|it| it.is_running()) {
+    if let Some(local) = view.child.local_with(run).filter(|local| local.is_running()) {
         local.failures.clear();
         local.is_on_probation = false;
         state::delay_alarm(view);

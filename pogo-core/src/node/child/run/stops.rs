@@ -20,9 +20,11 @@ use crate::{
 /// Asks the local run to stop. `cause` decides what follows its exit.
 pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) {
     let member = view.member;
-    let Some((run, local)) = view.child.local_mut().and_then(|it| Some((it.run()?, it))) else {
+    let Some((run, local)) = view.child.local_mut().and_then(|local| Some((local.run()?, local)))
+    else {
         return view.bug("cannot stop an instance that has no run");
     };
+
     let shutdown = if cause == StopCause::StartTimeout {
         Shutdown::Immediate
     } else if cause == StopCause::OwnershipLost {
@@ -31,6 +33,7 @@ pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) 
         member.confirmed_shutdown(local)
     };
     state::limit_checkpoints(member, local);
+
     let is_in_use =
         local.hold.is_busy() || local.hold.pending_stop().delay == Some(StopDelay::Request);
     if matches!(cause, StopCause::Moving { .. }) && local.is_running() && local.failures.is_clear()
@@ -46,6 +49,7 @@ pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) 
         record_overlap(view.child);
         view.emit_event(Event::Superseded { id: view.id.clone(), by });
     }
+
     let reason = cause.reason(|boot| member.members.name(boot).cloned());
     set_phase(view, Phase::Stopping { run, cause }, "stop requested");
     view.emit_event(Event::RunStopping { id: view.id.clone(), run, reason: reason.clone() });
@@ -76,7 +80,7 @@ fn record_overlap(child: &mut Child) {
 /// Handles a run that has closed its mailbox for lack of requests. An earlier stop takes precedence (R32).
 pub(in crate::node) fn on_idle_timeout(view: &mut ChildView<'_>, run: RunId) {
     let local = view.child.local_with(run);
-    if local.is_some_and(|it| it.is_active() && it.spec.restart != Restart::Temporary) {
+    if local.is_some_and(|local| local.is_active() && local.spec.restart != Restart::Temporary) {
         request_stop(view, StopCause::Suspended(Suspension::Idle));
     }
 }
@@ -85,6 +89,7 @@ pub(in crate::node) fn on_idle_timeout(view: &mut ChildView<'_>, run: RunId) {
 pub(in crate::node) fn try_move(view: &mut ChildView<'_>, mv: Move) -> bool {
     let may_stop = stop::pass_gate(view, mv);
     let Some(local) = view.child.local().filter(|_| may_stop) else { return false };
+
     match (mv, local.run()) {
         (Move::Requested(to) | Move::Succeeded(to), Some(_)) => {
             request_stop(view, StopCause::Moving { to });

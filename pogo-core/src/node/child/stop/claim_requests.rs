@@ -57,6 +57,7 @@ pub(in crate::node::child) fn apply_claim_outcome(
         // The pending release undoes this result. The claim is requested again afterwards if needed.
         return None;
     }
+
     let held = view.child.detail().claim.token();
     match outcome {
         ClaimOutcome::Held { token } => {
@@ -84,6 +85,7 @@ pub(in crate::node::child) fn apply_claim_outcome(
 pub(in crate::node) fn on_claim_free(view: &mut ChildView<'_>) {
     view.push(Effect::Changed);
     view.child.forget_claim_denial();
+
     // The event may predate this member's grant. Request the claim again to find out.
     if view.child.detail().claim.needs_release() {
         view.child.detail_mut().claim.doubt();
@@ -99,17 +101,21 @@ pub(in crate::node::child) fn confirm_claim(view: &mut ChildView<'_>) -> bool {
     let claim = &view.child.detail().claim;
     let needs = view.child.needs();
     // A grant that is still in flight may have expired too.
-    if claim.is_releasing() || (claim.token().is_none() && !needs.is_some_and(|it| it.claim)) {
+    if claim.is_releasing() || (claim.token().is_none() && !needs.is_some_and(|needs| needs.claim))
+    {
         return false;
     }
+
     if needs.is_some() {
         lose_claim(view);
     } else {
         // Keep the token, because the claim must be released whatever the response is.
         view.child.detail_mut().claim.doubt();
     }
+
     // Even a stopping run may be followed by another local attempt.
-    let may_run = |it: &Local| it.is_instance() && !matches!(it.phase(), Phase::Unclaiming { .. });
+    let may_run =
+        |local: &Local| local.is_instance() && !matches!(local.phase(), Phase::Unclaiming { .. });
     if view.child.local().is_some_and(may_run) {
         view.push(Effect::AcquireClaim);
     }

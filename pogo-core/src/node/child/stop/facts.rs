@@ -32,6 +32,7 @@ pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -
     let takes_from_group = interrupts_service && matches!(mv, Move::Awaited | Move::Requested(_));
     let group = || member.disruptions.groups.facts(view.id, announcement(view, stop));
     let has_requests = member.config.await_requests && local.run().is_some();
+
     Some(Facts {
         is_busy: local.hold.is_busy(),
         is_requested: mv != Move::Awaited,
@@ -92,7 +93,7 @@ pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> b
 /// Returns the condition of a child, or `None` if it is not expected to become ready soon.
 pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Condition> {
     let local = child.local();
-    if let Some(local) = local.filter(|it| it.is_running()) {
+    if let Some(local) = local.filter(|local| local.is_running()) {
         let is_announced = local.hold.pending_stop().is_announced;
         let on_drain = match child.owner() {
             _ if child.is_temporary() => OnDrain::Stays,
@@ -101,12 +102,14 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
         };
         return Some(Condition::Ready { holder: me, is_announced, on_drain });
     }
-    if let Some(seen) = child.reports().find(|it| it.is_running()) {
+
+    if let Some(seen) = child.reports().find(|seen| seen.is_running()) {
         let is_announced = seen.report.stop().is_announced;
         return Some(Condition::Ready { holder: seen.by, is_announced, on_drain: OnDrain::Stays });
     }
-    let is_broken = local.is_some_and(|it| is_broken(&it.to_report(None, None)))
-        || child.reports().any(|it| is_broken(&it.report));
+
+    let is_broken = local.is_some_and(|local| is_broken(&local.to_report(None, None)))
+        || child.reports().any(|seen| is_broken(&seen.report));
     (!is_broken && child.owner().is_some() && !child.is_temporary()).then_some(Condition::Down)
 }
 

@@ -102,8 +102,9 @@ fn enter(view: &mut ChildView<'_>, Verdict { stage, delay }: Verdict, is_in_grou
     let mut stop = view.child.detail().gate.get();
     let before = std::mem::replace(&mut stop.stage, stage);
     // Every member can see by itself that a child has not been requested.
-    let published = delay.filter(|it| *it != StopDelay::MoveLimit);
+    let published = delay.filter(|delay| *delay != StopDelay::MoveLimit);
     stop.delay = if stage == Stage::Waiting { published } else { delay };
+
     let is_announced = is_in_group && matches!(stage, Stage::Announced | Stage::Quiescing);
     if publish_pending_stop(view, PendingStop { delay: published, is_announced }) {
         stop.round = view.generators.next_stop_number();
@@ -113,15 +114,19 @@ fn enter(view: &mut ChildView<'_>, Verdict { stage, delay }: Verdict, is_in_grou
     if is_announced {
         view.push(Effect::AskHolders(stop.round));
     }
+
     update_quiescing(view, before, &mut stop);
+
     // If the backend works, only the child's own timer ends a wait for storage.
-    let delay = delay.filter(|it| *it != StopDelay::Storage || !view.member.can_store());
+    let delay = delay.filter(|delay| *delay != StopDelay::Storage || !view.member.can_store());
     view.push(Effect::Stop(StopProgress::Decided(Verdict { stage, delay })));
+
     if stage != Stage::Stopping
         && let Some(number) = stop.guard.take()
     {
         stop.guard = grant_guard(view, &stop, number);
     }
+
     let is_blank = stage == Stage::Waiting && stop.delay.is_none() && stop.guard.is_none();
     if is_blank || stage == Stage::Stopping {
         view.child.detail_mut().gate = Gate::NONE;
@@ -134,6 +139,7 @@ fn enter(view: &mut ChildView<'_>, Verdict { stage, delay }: Verdict, is_in_grou
 fn publish_pending_stop(view: &mut ChildView<'_>, stop: PendingStop) -> bool {
     let Some(local) = view.child.local_mut() else { return false };
     let before = std::mem::replace(&mut local.hold.pending_stop, stop);
+
     if let Some(delay) = stop.delay.filter(|_| before.delay != stop.delay) {
         view.note(note_of(delay));
     }
@@ -146,15 +152,18 @@ fn publish_pending_stop(view: &mut ChildView<'_>, stop: PendingStop) -> bool {
 
 /// Makes the run finish its requests or read new ones again, if the stage has changed accordingly.
 fn update_quiescing(view: &mut ChildView<'_>, before: Stage, stop: &mut VoluntaryStop) {
-    let Some((local, run)) = view.child.local().and_then(|it| Some((it, it.run()?))) else {
+    let Some((local, run)) = view.child.local().and_then(|local| Some((local, local.run()?)))
+    else {
         return;
     };
     let was_quiescing = before == Stage::Quiescing;
     let is_stopping = local.stop_cause().is_some();
+
     if !was_quiescing && stop.stage >= Stage::Quiescing && local.state.needs_storing(true) {
         let stored_bytes = view.child.stored().stored_bytes();
         view.push(Effect::Stop(StopProgress::WillStore { stored_bytes }));
     }
+
     if !was_quiescing && stop.stage == Stage::Quiescing {
         stop.number = view.generators.next_stop_number();
         view.emit(Output::AwaitRequests { child: view.id.clone(), run, number: stop.number });
@@ -189,12 +198,14 @@ pub(in crate::node) fn on_guard_request(view: &mut ChildView<'_>, run: RunId, nu
 fn grant_guard(view: &mut ChildView<'_>, stop: &VoluntaryStop, number: u64) -> Option<u64> {
     let local = view.child.local_mut()?;
     let run = local.active_run()?;
+
     // A temporary child has no successor that could do the work instead.
     let is_draining = view.member.is_leaving() && local.spec().restart != Restart::Temporary;
     // The stop waits for an open request, whose handler may be waiting for this guard.
     if (is_draining || stop.is_imminent()) && stop.requests != Requests::Open {
         return Some(number);
     }
+
     local.hold.is_busy = true;
     view.push(Effect::Revisit);
     view.emit(Output::BusyGranted { child: view.id.clone(), run, number });
