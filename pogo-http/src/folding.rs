@@ -76,16 +76,16 @@ impl ShardedItem {
         child.member = None;
         child.labels = Labels::default();
 
-        let mut shares = BTreeMap::new();
+        let mut by_member = BTreeMap::new();
         for member in shards.iter().filter_map(|shard| shard.member.clone()) {
-            *shares.entry(member).or_default() += 1;
+            *by_member.entry(member).or_default() += 1;
         }
-        for share in shares.values_mut() {
+        for share in by_member.values_mut() {
             *share = (*share * 100 + shards.len() / 2) / shards.len();
         }
 
         let running = shards.iter().filter(|shard| shard.status == Status::Running).count();
-        Some(Self { child, shares, shards: shards.len(), running })
+        Some(Self { child, shares: by_member, shards: shards.len(), running })
     }
 
     /// Describes the placement, as in `sharded: a 52%, b 48%`.
