@@ -3,8 +3,9 @@
 //! This code runs on the thread `pogo-driver`, so a child cannot block it (R24). [`startup`] spawns that thread, and
 //! [`event_loop`] is its main loop. After the driver has exited, [`process_abort`] may continue on a thread of its own.
 //!
-//! [`simulation`](super::simulation) reuses [`dispatcher`], [`run_table`] and [`quorum_fences`] on its caller's thread.
+//! [`simulation`](super::simulation) reuses [`assembly`], [`dispatcher`], [`run_table`] and [`quorum_fences`] on its caller's thread.
 
+pub(super) mod assembly;
 mod direct_requests;
 pub(super) mod dispatcher;
 mod dropped_runs;

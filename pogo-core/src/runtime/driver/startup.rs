@@ -10,13 +10,13 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     runtime::{self, Handle},
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     task::JoinSet,
     time::{sleep, timeout},
 };
 
 use super::{
-    dispatcher::Dispatcher,
+    assembly::{Member, Parts, assemble},
     dropped_runs::DroppedRuns,
     event_loop::Driver,
     monitoring::{
@@ -30,28 +30,19 @@ use super::{
 };
 use crate::{
     LOG,
-    id::{BootId, MemberName},
+    id::BootId,
     invisible::Escaped,
-    membership::{Backoff, Capabilities, Role, Session},
+    membership::{Backoff, Role, Session},
     memory,
     node::{Config, Node, Reply, Request, StartChildError, StartMode},
     random::Rng,
     runtime::{
-        calls::{router::Router, timer::CallTimer},
+        calls::timer::CallTimer,
         child::kinds::Kinds,
         error::StartError,
-        handle::{
-            declared::DeclaredSet,
-            directory::DriverDirectory,
-            process_exit::DriverThread,
-            supervisor::{Inner, Supervisor},
-        },
+        handle::{declared::DeclaredSet, process_exit::DriverThread, supervisor::Inner},
         messages::command::Command,
-        operations::{
-            declared, mode_changes,
-            reachability::{self, CallPort},
-            shards,
-        },
+        operations::shards,
         primitives::{clock::MemberClock, fifo_watch},
     },
     spec::ChildSpec,
@@ -106,7 +97,7 @@ pub(in crate::runtime) async fn launch_in_virtual_time(
     plan.clock = Arc::clone(&clock);
 
     let session = plan.requirements.join(&plan.joiner).await?;
-    let (driver, inner) = assemble(plan, session, Some(MemberClock(clock)));
+    let (driver, inner) = new_driver(plan, session, Some(MemberClock(clock)));
     Ok((inner, driver.run().map(drop).boxed()))
 }
 
@@ -131,7 +122,7 @@ async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<
     };
     let membership = Arc::clone(&plan.joiner.membership);
     let (driver, mut inner) = match joined {
-        Ok(session) => assemble(plan, session, None),
+        Ok(session) => new_driver(plan, session, None),
         Err(error) => {
             drop(report.send(Err(error)));
             return None;
@@ -150,7 +141,7 @@ async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<
     Some(ended)
 }
 
-fn assemble(
+fn new_driver(
     mut plan: Plan,
     session: Session,
     virtual_clock: Option<MemberClock>,
@@ -167,27 +158,22 @@ fn assemble(
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .simulated(virtual_clock.is_some())
         .abort_past_deadline(plan.abort_past_deadline);
-    let router = new_router(&plan, &runs, &command_sender, virtual_clock.is_some());
     let capabilities = plan.joiner.membership.capabilities();
-    let dispatcher = Dispatcher::new(Arc::clone(&router));
 
-    let mut inner = Inner {
+    let is_simulated = virtual_clock.is_some();
+    let parts = Parts {
         commands: command_sender,
-        ready: dispatcher.ready.subscribe(),
-        kinds: plan.kinds,
-        router,
-        runtime: runs.runtime().clone(),
+        sets: plan.sets.into_iter().map(|set| (set, seed)).collect(),
         clock: virtual_clock,
+        call_timer: if is_simulated { CallTimer::by(plan.runtime) } else { CallTimer::default() },
         scope: Some(plan.joiner.join.scope.clone()),
         drain_timeout: capabilities.drain_timeout,
-        declared: plan.sets,
-        facts: Arc::clone(&dispatcher.facts),
-        awaited_driver: None,
-        detached: None,
+        background: Handle::current(),
     };
-    let supervisor = Supervisor::new(Arc::new(inner.clone()));
+    let Member { supervisor, dispatcher, call_port } = assemble(&runs, parts);
+
+    let mut inner = Inner::clone(&supervisor.inner);
     inner.detached = Some(Arc::clone(&supervisor.inner));
-    let call_port = spawn_operations(&supervisor, &me.name, &plan.config, &capabilities, seed);
 
     let mut runs = runs.with_supervisor(supervisor);
     if session.records.rows().is_some() {
@@ -222,19 +208,6 @@ fn assemble(
     (driver, inner)
 }
 
-fn new_router(
-    plan: &Plan,
-    runs: &RunTable,
-    commands: &mpsc::UnboundedSender<Command>,
-    is_simulated: bool,
-) -> Arc<Router> {
-    let directory = Box::new(DriverDirectory(commands.downgrade(), plan.sets.clone()));
-    let timer =
-        if is_simulated { CallTimer::by(plan.runtime.clone()) } else { CallTimer::default() };
-
-    Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime.clone()))
-}
-
 /// Submits the initial children. If the member may still be refused, returns the future that does so instead.
 fn submit_or_defer_initial(
     plan: &mut Plan,
@@ -258,32 +231,6 @@ fn submit_or_defer_initial(
 fn may_be_refused(config: &Config, session: &Session) -> bool {
     config.metadata.role() != Role::Voter
         || (session.records.rows().is_some() && !config.entities.is_empty())
-}
-
-/// Starts the operations that run for as long as the supervisor. Returns the channel on which the driver describes the call
-/// port of each session.
-fn spawn_operations(
-    supervisor: &Supervisor<()>,
-    me: &MemberName,
-    config: &Config,
-    capabilities: &Capabilities,
-    seed: u64,
-) -> watch::Sender<CallPort> {
-    let has_entity_kinds = !config.entities.is_empty();
-    let has_modes = has_entity_kinds || capabilities.quorum.is_some();
-
-    for set in &supervisor.inner.declared {
-        tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
-    }
-
-    if has_modes {
-        // The task calls `Entity::configure`, and application code must not run on this thread (R24).
-        supervisor.inner.runtime.spawn(mode_changes::maintain(supervisor.clone()));
-    }
-
-    let (sender, port) = watch::channel(CallPort::Open(None));
-    tokio::spawn(reachability::monitor(supervisor.clone(), me.clone(), port, has_entity_kinds));
-    sender
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

@@ -47,9 +47,7 @@ pub(in crate::runtime) enum CallPort {
 /// Maintains this member's reports. Ends with the supervisor.
 pub(in crate::runtime) async fn monitor(
     member: Supervisor<()>,
-    me: MemberName,
     mut port: watch::Receiver<CallPort>,
-    has_entity_kinds: bool,
 ) {
     let report_each_session = async {
         loop {
@@ -58,7 +56,7 @@ pub(in crate::runtime) async fn monitor(
                 match current {
                     CallPort::Open(Some(suspects)) => report_exits(&member, suspects).await,
                     CallPort::Open(None) => {}
-                    CallPort::Missing => report_missing_port(&member, &me, has_entity_kinds).await,
+                    CallPort::Missing => report_missing_port(&member).await,
                 }
                 pending::<()>().await;
             };
@@ -74,7 +72,7 @@ pub(in crate::runtime) async fn monitor(
     tokio::select! {
         biased;
         () = member.stopped() => {}
-        () = report_failures(&member, &me) => {}
+        () = report_failures(&member) => {}
         () = report_each_session => {}
     }
 }
@@ -98,8 +96,13 @@ async fn report_exits(member: &Supervisor<()>, mut suspects: Suspects) {
 }
 
 /// Reports this member for as long as others may want to call it.
-async fn report_missing_port(member: &Supervisor<()>, me: &MemberName, has_entity_kinds: bool) {
-    let Some(signal) = signal(me, NO_PORT) else { return };
+async fn report_missing_port(member: &Supervisor<()>) {
+    let Some(me) = own_name(member).await else { return };
+    let Some(signal) = signal(&me, NO_PORT) else { return };
+
+    let kinds = &member.inner.kinds;
+    let has_entity_kinds = kinds.sharded().next().is_some()
+        || kinds.names().any(|kind| kinds.is_unsharded_entity(kind));
     let mut report = None;
 
     loop {
@@ -113,7 +116,7 @@ async fn report_missing_port(member: &Supervisor<()>, me: &MemberName, has_entit
 }
 
 /// Redials the members that calls have failed to reach, and reports lasting failures.
-async fn report_failures(member: &Supervisor<()>, me: &MemberName) {
+async fn report_failures(member: &Supervisor<()>) {
     let router = &member.inner.router;
     let mut reports = BTreeMap::new();
     let mut next_redial = Instant::now();
@@ -126,6 +129,7 @@ async fn report_failures(member: &Supervisor<()>, me: &MemberName) {
         for (callee, failure) in
             failures.iter().filter(|(_, it)| it.is_lasting && !router.is_degraded())
         {
+            let Some(me) = own_name(member).await else { continue };
             let description = format!("{FAILED_CALLS}{me} fail: {}", failure.reason);
             let Some(signal) = signal(callee, &description) else { continue };
 
@@ -149,6 +153,10 @@ async fn report_failures(member: &Supervisor<()>, me: &MemberName) {
             next_redial = Instant::now() + REDIAL_INTERVAL;
         }
     }
+}
+
+async fn own_name(member: &Supervisor<()>) -> Option<MemberName> {
+    member.read(|node| node.me().map(|me| me.name.clone())).await.ok().flatten()
 }
 
 fn warn(callee: &MemberName, reason: &str) {

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{
     runtime::Handle,
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
 };
 
 use super::asker::Asker;
@@ -18,18 +18,15 @@ use crate::{
     membership::{Answer, MembershipError, MembershipRequest},
     node::{Contact, Event, Input, Inspect, Node, Reading, Reply},
     runtime::{
-        calls::{router::Router, timer::CallTimer},
+        calls::timer::CallTimer,
         driver::{
+            assembly::{Member, Parts, assemble},
             dispatcher::{Action, Dispatcher, reply_after},
             run_table::RunTable,
         },
-        handle::{
-            declared::DeclaredSet,
-            directory::DriverDirectory,
-            supervisor::{Inner, Supervisor},
-        },
+        handle::{declared::DeclaredSet, supervisor::Supervisor},
         messages::command::{Command, PendingStream},
-        operations::{declared, mode_changes},
+        operations::reachability::CallPort,
         primitives::clock::MemberClock,
     },
     time::Timestamp,
@@ -65,6 +62,8 @@ pub struct ManualDriver {
     /// A command that `poll` received and `next_effect` has not yet processed.
     next: Option<Command>,
     dispatcher: Dispatcher,
+    /// The port of a manually driven member is always open.
+    _call_port: watch::Sender<CallPort>,
 }
 
 impl ManualDriver {
@@ -77,32 +76,27 @@ impl ManualDriver {
     ) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
         let runtime = runs.runtime().clone();
-        let declared: Vec<_> = sets.iter().map(|(set, _)| Arc::clone(set)).collect();
-        let directory = Box::new(DriverDirectory(sender.downgrade(), declared.clone()));
-        let timer = CallTimer::by(runtime.clone());
-        let router = Arc::new(Router::new(runs.local_runs(), directory, timer, runtime.clone()));
-        let dispatcher = Dispatcher::new(Arc::clone(&router));
-        let supervisor = Supervisor::new(Arc::new(Inner {
+
+        let parts = Parts {
             commands: sender,
-            ready: dispatcher.ready.subscribe(),
-            kinds: runs.kinds().clone(),
-            router,
-            runtime: runtime.clone(),
+            sets: sets.to_vec(),
             clock,
+            call_timer: CallTimer::by(runtime.clone()),
             scope: None,
             drain_timeout: DRAIN_TIMEOUT,
-            declared,
-            facts: Arc::clone(&dispatcher.facts),
-            awaited_driver: None,
-            detached: None,
-        }));
-        for (set, seed) in sets {
-            runtime.spawn(declared::maintain(Arc::clone(set), supervisor.clone(), *seed));
+            background: runtime.clone(),
+        };
+        let Member { supervisor, dispatcher, call_port } = assemble(runs, parts);
+
+        Self {
+            supervisor,
+            runtime,
+            connect,
+            commands,
+            next: None,
+            dispatcher,
+            _call_port: call_port,
         }
-        if runs.kinds().names().next().is_some() {
-            runtime.spawn(mode_changes::maintain(supervisor.clone()));
-        }
-        Self { supervisor, runtime, connect, commands, next: None, dispatcher }
     }
 
     /// Returns a handle to this member. It does not keep the member alive.
