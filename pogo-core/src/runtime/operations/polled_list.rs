@@ -336,10 +336,10 @@ fn warn_of_empty_list(set: &SetName, stopped: usize) {
 
 fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>) {
     if let Some(reason) = problem {
-        tracing::warn!(target: LOG, set = %Escaped(set), reason, "the children may differ from their list; retrying");
+        tracing::warn!(target: LOG, set = %Escaped(set), reason, "cannot update the workers from their query; retrying");
         cx.set_unhealthy(reason);
     } else {
-        tracing::info!(target: LOG, set = %Escaped(set), "the children follow their list again");
+        tracing::info!(target: LOG, set = %Escaped(set), "the workers follow their query again");
         cx.set_healthy();
     }
 }

@@ -41,7 +41,7 @@ enum Spared {
     Answered,
     #[error("its other watcher does not agree")]
     Unconfirmed,
-    #[error("it holds the claim of a singleton or another strict child")]
+    #[error("it runs a singleton or another strict child, which must not run twice")]
     HoldsClaim,
     #[error("{0}")]
     Obstacle(&'static str),
@@ -117,7 +117,7 @@ impl Challenger {
                 if matches!(&reason, Spared::Store(error) if error.is_retryable()) {
                     self.view.send_modify(View::note_store_error);
                 }
-                tracing::info!(target: LOG, member = %target, %reason, "a member's call port has closed, but its watchers do not expel it");
+                tracing::info!(target: LOG, member = %target, %reason, "a member's call port has closed; if it has crashed, its work moves once its lease expires");
             }
         }
 

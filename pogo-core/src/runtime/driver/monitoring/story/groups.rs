@@ -70,7 +70,7 @@ impl Groups {
         let action = match stop {
             None => Action::Started,
             Some(StopReason::Moving { .. }) => Action::HandedOver,
-            Some(reason) => Action::Stopped { cause: cause_of(reason) },
+            Some(reason) => Action::Stopped { cause: cause_of(reason, node) },
         };
         let group = self.open.entry((kind.clone(), action)).or_insert_with(|| Group {
             first: id.clone(),

@@ -116,10 +116,10 @@ impl Jobs {
 
         if let StopReason::Moving { to } = reason {
             let is_leaving = node.me().is_some_and(|me| members.is_leaving(&me.name));
-            let cause = cause_of(if is_leaving { &StopReason::Draining } else { reason });
+            let cause = cause_of(if is_leaving { &StopReason::Draining } else { reason }, node);
             tracing::info!(target: LOG, %job, %member, to = %Escaped(to), cause, "handing over a job");
         } else {
-            tracing::info!(target: LOG, %job, %member, cause = cause_of(reason), "stopping a job");
+            tracing::info!(target: LOG, %job, %member, cause = cause_of(reason, node), "stopping a job");
         }
     }
 }

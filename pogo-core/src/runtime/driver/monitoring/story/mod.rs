@@ -130,13 +130,16 @@ fn own_name(node: Inspect<'_>) -> Escaped<&str> {
 }
 
 /// Returns why this member stops a run, in the user's terms.
-const fn cause_of(reason: &StopReason) -> &'static str {
+fn cause_of(reason: &StopReason, node: Inspect<'_>) -> &'static str {
     match reason {
         StopReason::Terminated => "removed",
         StopReason::Replaced => "changed settings or arguments",
         StopReason::Moving { .. } => "planned move",
         StopReason::Draining | StopReason::SupervisorStopped => "this member is leaving",
-        StopReason::OwnershipLost => "this member lost its lease or quorum",
+        StopReason::OwnershipLost if node.has_store() => {
+            "this member could not renew its lease in the store"
+        }
+        StopReason::OwnershipLost => "this member lost its quorum",
         StopReason::Superseded => "a duplicate runs on another member",
         StopReason::Restarted => "restart",
         StopReason::Idle => "idle",
