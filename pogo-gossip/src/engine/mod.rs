@@ -116,12 +116,15 @@ impl<A: Address> Engine<A> {
         now: Now,
     ) -> Self {
         let Config { backend, me, form, ref timing, .. } = config;
+
         let mut env = Env::new(now, seed);
         env.arm_after(Timer::AntiEntropy, timing.compare_interval);
         env.arm_after(Timer::Collect, handlers::COLLECT_INTERVAL);
         env.arm_after(Timer::Keepalive, timing.detection / links::TICKS_PER_WINDOW);
+
         let mut swim = Swim::new(timing.clone(), me, config.addr.clone(), seed, now.mono);
         swim.set_mesh(config.mesh);
+
         Self {
             env,
             swim,
@@ -151,6 +154,7 @@ impl<A: Address> Engine<A> {
     /// Processes one input.
     pub fn handle(&mut self, now: Now, input: Input<A>) {
         self.env.now = now;
+
         match input {
             Input::Timeout => self.on_timeout(),
             Input::Datagram { from, packet } => {
@@ -182,6 +186,7 @@ impl<A: Address> Engine<A> {
             Input::ProbeAll { session, on: false } => self.quorum_probes.disable(session),
             Input::Drop(session) => self.on_drop(session),
         }
+
         self.settle();
         self.review_replaced_states();
     }
@@ -280,6 +285,7 @@ impl<A: Address> Engine<A> {
             if self.review_voters() || self.recheck_writes() {
                 continue;
             }
+
             self.advance_bootstrap();
             if !self.advance_joins() {
                 return;

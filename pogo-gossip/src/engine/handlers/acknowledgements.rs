@@ -64,6 +64,7 @@ impl<A: Address> Engine<A> {
         if let Some((links, records)) = self.writes.redirect_if_lost(id, &topology) {
             self.send_paced(links, Purpose::Write(id), records);
         }
+
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         let checked = self.writes.check(id, &topology, &self.shared, &mut self.env);
         match checked.resolution {
@@ -74,6 +75,7 @@ impl<A: Address> Engine<A> {
             }
             None => {}
         }
+
         self.complete_leaves(checked.leaves);
     }
 
@@ -104,6 +106,7 @@ impl<A: Address> Engine<A> {
         let Some(link) = self.links.subscribed(peer) else { return };
         self.voters.needs_review = true;
         self.repeat_role_changes(peer);
+
         for (batch, records) in self.writes.unacknowledged_by(peer) {
             self.send_paced(vec![link], Purpose::Write(batch), records);
         }

@@ -30,7 +30,7 @@ impl<A: Address> Engine<A> {
 
     /// Removes a failed or departed peer and its members from the view.
     pub(super) fn remove_from_view(&mut self, peer: PeerId) {
-        let has_left = self.swim.peer(peer).is_some_and(|it| it.life == Life::Left);
+        let has_left = self.swim.peer(peer).is_some_and(|state| state.life == Life::Left);
         let reason = if has_left { DownReason::Left } else { DownReason::Failed };
         for (scope, boot) in self.view.remove_peer(peer) {
             self.retract(&scope, boot, reason);
@@ -40,6 +40,7 @@ impl<A: Address> Engine<A> {
     /// Notifies sessions of changes to the owned records of a visible peer, which may be this one.
     pub(super) fn announce(&mut self, peer: PeerId, mut updates: Vec<(OwnedKey, Option<Bytes>)>) {
         updates.sort_by(|(a, _), (b, _)| a.cmp(b));
+
         // Fast path: all updates belong to one member, so the allocation can be reused.
         if let Some(((first, _), (last, _))) = updates.first().zip(updates.last())
             && first.key.is_some()
@@ -48,9 +49,11 @@ impl<A: Address> Engine<A> {
             let scope = first.scope.clone();
             let boot = first.boot;
             let batch = updates.into_iter();
-            let batch = batch.filter_map(|(it, value)| Some(OwnedUpdate { key: it.key?, value }));
+            let batch =
+                batch.filter_map(|(owned, value)| Some(OwnedUpdate { key: owned.key?, value }));
             return self.announce_records(peer, &scope, boot, batch.collect());
         }
+
         // Deliver status changes after the reports in the same batch. A member that sees another
         // one draining starts every child that it has not reported (R23).
         let is_status = |(key, value): &mut (OwnedKey, Option<Bytes>)| {
@@ -61,6 +64,7 @@ impl<A: Address> Engine<A> {
             })
         };
         let statuses: Vec<_> = updates.extract_if(.., is_status).collect();
+
         let mut updates = updates.into_iter().chain(statuses).peekable();
         while let Some((OwnedKey { scope, boot, key }, value)) = updates.next() {
             let Some(key) = key else {
@@ -69,19 +73,22 @@ impl<A: Address> Engine<A> {
                 if !was_announced {
                     // A name conflict may have hidden this member, so announce its unchanged
                     // records too.
-                    while updates.next_if(|(it, _)| it.scope == scope && it.boot == boot).is_some()
-                    {
-                    }
-                    let all =
-                        self.view.member(&scope, boot).map(|it| it.published(&scope, &self.owned));
+                    let is_of_member =
+                        |(next, _): &(OwnedKey, _)| next.scope == scope && next.boot == boot;
+                    while updates.next_if(is_of_member).is_some() {}
+
+                    let member = self.view.member(&scope, boot);
+                    let all = member.map(|member| member.published(&scope, &self.owned));
                     self.announce_records(peer, &scope, boot, all.unwrap_or_default());
                 }
                 continue;
             };
+
             let mut batch = vec![OwnedUpdate { key, value }];
-            while let Some((OwnedKey { key, .. }, value)) =
-                updates.next_if(|(it, _)| it.scope == scope && it.boot == boot && it.key.is_some())
-            {
+            let continues_batch = |(next, _): &(OwnedKey, _)| {
+                next.scope == scope && next.boot == boot && next.key.is_some()
+            };
+            while let Some((OwnedKey { key, .. }, value)) = updates.next_if(continues_batch) {
                 batch.extend(key.map(|key| OwnedUpdate { key, value }));
             }
             self.announce_records(peer, &scope, boot, batch);
@@ -95,7 +102,7 @@ impl<A: Address> Engine<A> {
         boot: BootId,
         batch: Vec<OwnedUpdate>,
     ) {
-        let member = self.view.member(scope, boot).filter(|it| it.peer == peer);
+        let member = self.view.member(scope, boot).filter(|member| member.peer == peer);
         if let Some(member) = member.filter(|_| !batch.is_empty()) {
             let event = Event::Owned(member.info.id.clone(), batch);
             self.sessions.notify(scope, Some(boot), event, &mut self.env);
@@ -120,6 +127,7 @@ impl<A: Address> Engine<A> {
             Some(Some(member_record)) => Some(member_record),
             None => None,
         };
+
         match member_record {
             Some(MemberRecord::Here(info))
                 if !self.config.trust.may_use_name(peer, &info.id.name, &self.swim) =>
@@ -156,13 +164,15 @@ impl<A: Address> Engine<A> {
     fn announce_member(&mut self, scope: &Scope, announced: Announced) {
         let rank = |info: &MemberInfo| (info.id.incarnation, info.id.boot);
         let info = announced.info.clone();
+
         if let Some(known) = self.view.member(scope, info.id.boot)
             && known.info.id.name != info.id.name
         {
             self.retract(scope, info.id.boot, DownReason::Replaced);
         }
+
         let other = self.view.holder(scope, &info.id.name).cloned();
-        if let Some(other) = other.filter(|it| it.info.id.boot != info.id.boot) {
+        if let Some(other) = other.filter(|other| other.info.id.boot != info.id.boot) {
             if rank(&other.info) > rank(&info) {
                 if announced.peer == self.config.me {
                     self.lose_name(scope, info.id.boot);
@@ -174,16 +184,20 @@ impl<A: Address> Engine<A> {
                 self.lose_name(scope, other.info.id.boot);
             }
         }
+
         self.writes.recheck_acked_by(announced.peer);
         let known = self.view.member(scope, info.id.boot);
         let is_only_standing =
-            known.is_some_and(|it| it.info == info && it.standing != announced.standing);
+            known.is_some_and(|known| known.info == info && known.standing != announced.standing);
         self.voters.needs_review = true;
-        self.voters.needs_probes |= announced.standing.is_some_and(|it| it.candidacy.is_some());
+        self.voters.needs_probes |=
+            announced.standing.is_some_and(|standing| standing.candidacy.is_some());
+
         self.view.insert(scope, announced);
         if !is_only_standing {
             self.sessions.notify(scope, None, Event::MemberUp(info.clone()), &mut self.env);
         }
+
         self.forget_predecessors(scope, &info.id.name);
     }
 
@@ -196,6 +210,7 @@ impl<A: Address> Engine<A> {
             if reason != DownReason::Left && gone.info.metadata.role() != Role::Client {
                 self.sessions.buffer_failure(scope, &gone, &self.owned);
             }
+
             let event = Event::MemberDown(gone.info.id.clone(), reason);
             self.sessions.notify(scope, Some(boot), event, &mut self.env);
             if reason != DownReason::Replaced {
@@ -207,8 +222,8 @@ impl<A: Address> Engine<A> {
     /// Announces a member that was hidden by a name conflict, once the winner is gone.
     fn announce_next_name_holder(&mut self, scope: &Scope, name: &MemberName) {
         if let Some((peer, boot)) = self.view.next_holder(scope, name) {
-            let mine = |key: &OwnedKey| key.scope == *scope && key.boot == boot;
-            let state = self.owned.state(peer).filter(|(key, _)| mine(key));
+            let is_of_member = |key: &OwnedKey| key.scope == *scope && key.boot == boot;
+            let state = self.owned.state(peer).filter(|(key, _)| is_of_member(key));
             let state = state.map(|(key, value)| (key, Some(value))).collect();
             self.announce(peer, state);
         }

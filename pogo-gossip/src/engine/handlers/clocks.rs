@@ -37,6 +37,7 @@ impl<A: Address> Engine<A> {
         if self.skew.is_sampling() {
             return;
         }
+
         let peers = self.topology().expected_responders().into_iter().collect();
         let sample = self.sample_clocks(peers);
         if sample.is_empty() {

@@ -23,10 +23,11 @@ impl<A: Address> Engine<A> {
             self.dialler.on_link_up(target);
         }
         self.links.open(id, dialled, self.env.now.mono);
+
         // Omit dead peers that were never seen alive here. Otherwise their entries would circulate
         // forever, reintroduced to peers that had already expired them.
         let mut peers = self.swim.all();
-        peers.retain(|it| it.life < Life::Dead || self.view.was_seen_alive(it.peer));
+        peers.retain(|state| state.life < Life::Dead || self.view.was_seen_alive(state.peer));
         let addr = self.config.addr.clone();
         let hello = Hello { peer: self.config.me, addr, wall: self.env.now.wall, peers };
         self.links.send(id, Message::Hello(hello), &mut self.env);
@@ -40,6 +41,7 @@ impl<A: Address> Engine<A> {
         if self.links.peer(id).is_some() {
             return self.close(id);
         }
+
         let dialled = self.links.dialled(id).cloned();
         if hello.peer == self.config.me {
             if let Some(target) = &dialled {
@@ -47,6 +49,7 @@ impl<A: Address> Engine<A> {
             }
             return self.close(id);
         }
+
         self.links.identify(id, hello);
         self.screening.accept(hello.peer);
         self.merge_warning.on_hello(hello, &self.swim, &self.view);
@@ -56,16 +59,19 @@ impl<A: Address> Engine<A> {
         if let Some(target) = &dialled {
             self.on_dial_succeeded(target, hello.peer);
         }
+
         self.swim.learn(self.env.now.mono, &hello.peers);
-        if let Some(own) = hello.peers.iter().find(|it| it.peer == hello.peer) {
+        if let Some(own) = hello.peers.iter().find(|state| state.peer == hello.peer) {
             self.view.require(own);
         }
+
         // Tell the peer that it is considered dead, because our `Hello` may have omitted that.
-        if let Some(wrong) = self.swim.peer(hello.peer).filter(|it| it.life >= Life::Dead) {
+        if let Some(wrong) = self.swim.peer(hello.peer).filter(|state| state.life >= Life::Dead) {
             let updates = vec![wrong.clone()];
             let packet = Packet { from: self.config.me, body: Body::Gossip, updates };
             self.links.send(id, Message::Swim(packet), &mut self.env);
         }
+
         let (of, others) = if self.swim.is_mesh() {
             // In a full mesh, each peer's records are fetched directly from that peer.
             (vec![Progress { owner: hello.peer, at: self.owned.at(hello.peer) }], false)
@@ -73,15 +79,17 @@ impl<A: Address> Engine<A> {
             (self.live_progress(), true)
         };
         self.links.send(id, Message::Progress { of, others }, &mut self.env);
+
         self.on_clock_reading(id, dialled.as_ref(), hello.peer);
     }
 
     /// Handles a dial that reached `peer`. Any other peer recorded at that address must be dead.
     fn on_dial_succeeded(&mut self, target: &Target<A>, peer: PeerId) {
         self.dialler.on_reached(target, peer);
+
         let Target::Peer(addr) = target else { return };
-        let has_addr = |it: &&Update<A>| it.addr == *addr && it.peer != peer;
-        let former: Vec<_> = self.swim.peers().filter(has_addr).map(|it| it.peer).collect();
+        let has_addr = |state: &&Update<A>| state.addr == *addr && state.peer != peer;
+        let former: Vec<_> = self.swim.peers().filter(has_addr).map(|state| state.peer).collect();
         for peer in former {
             self.swim.proof_of_death(self.env.now.mono, peer);
         }
@@ -92,6 +100,7 @@ impl<A: Address> Engine<A> {
         if !self.dialler.on_failed(&target, error, &self.swim) {
             return;
         }
+
         if let Target::Peer(addr) = &target {
             let living: Vec<PeerId> = self.topology().unlinked_at(addr).collect();
             for peer in living {
@@ -100,6 +109,7 @@ impl<A: Address> Engine<A> {
                 self.apply_refusal_outputs();
             }
         }
+
         self.dialler.retry(target, self.bootstrap.is_done(), &self.swim, &mut self.env);
     }
 
@@ -134,6 +144,7 @@ impl<A: Address> Engine<A> {
         let Some(link) = self.links.remove(id) else { return };
         self.owned.drop_link(id);
         self.bootstrap.on_link_lost(id);
+
         match (link.peer, link.dialled) {
             (Some(peer), _) if self.links.to(peer).is_none() => {
                 self.refusals.on_disconnected(peer);
@@ -157,6 +168,7 @@ impl<A: Address> Engine<A> {
     pub(in crate::engine) fn check_idle_links(&mut self) {
         self.env.arm_after(Timer::Keepalive, self.config.timing.detection / TICKS_PER_WINDOW);
         let idle = self.links.tick();
+
         for link in idle.unresponsive {
             tracing::debug!(
                 target: LOG,
@@ -167,13 +179,11 @@ impl<A: Address> Engine<A> {
             self.env.emit(Output::Close(link));
             self.on_link_down(link);
         }
+
         for link in idle.silent {
             // An empty `Progress` serves as a ping: the peer always replies with `InStep`.
-            self.links.send(
-                link,
-                Message::Progress { of: Vec::new(), others: false },
-                &mut self.env,
-            );
+            let ping = Message::Progress { of: Vec::new(), others: false };
+            self.links.send(link, ping, &mut self.env);
         }
     }
 
@@ -183,15 +193,18 @@ impl<A: Address> Engine<A> {
         if addr == self.config.addr || self.has_left() {
             return;
         }
+
         tracing::info!(
             target: LOG,
             from = %self.config.addr,
             to = %addr,
             "the advertised address changed; reconnecting to peers"
         );
+
         self.config.addr = addr.clone();
         self.close_all();
         self.swim.moved(self.env.now.mono, addr);
+
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         self.dialler.link_to_all(&topology, &mut self.env);
     }

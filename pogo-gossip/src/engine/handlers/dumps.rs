@@ -28,9 +28,11 @@ impl<A: Address> Engine<A> {
             let backend = self.config.backend;
             return self.env.refuse(call, MembershipError::Unsupported { backend, what });
         }
-        let quorum = size.map(|it| Quorum::new(&scope, it, &topology));
+
+        let quorum = size.map(|size| Quorum::new(&scope, size, &topology));
         let mut missing = topology.expected_responders();
         missing.retain(|peer| self.view.is_awaited(*peer, quorum.is_some()));
+
         let number = self.dumps.add(Dump {
             call,
             scope,
@@ -49,7 +51,8 @@ impl<A: Address> Engine<A> {
         let Some(dump) = self.dumps.open.get(&number) else { return };
         let question = Request { dump: number, step: dump.step }.id(false);
         let links: Vec<_> =
-            dump.missing.iter().filter_map(|it| self.links.subscribed(*it)).collect();
+            dump.missing.iter().filter_map(|peer| self.links.subscribed(*peer)).collect();
+
         if !links.is_empty() {
             let request = Message::Get { question, keys: Vec::new() };
             self.links.send_to_all(links.clone(), request, &mut self.env);
@@ -58,6 +61,7 @@ impl<A: Address> Engine<A> {
                 self.links.send_to_all(links, hashes, &mut self.env);
             }
         }
+
         self.env.arm_after(Timer::Dump(number), self.preset_window);
         self.advance_dump(number);
     }
@@ -67,6 +71,7 @@ impl<A: Address> Engine<A> {
         if dump.step != request.step || !dump.missing.remove(&peer) {
             return;
         }
+
         match (request.step, is_success) {
             (Step::Sync, true) => drop(dump.holders.insert(peer)),
             (Step::Sync, false) => dump.has_older_peer = true,
@@ -79,6 +84,7 @@ impl<A: Address> Engine<A> {
     fn advance_dump(&mut self, number: u64) {
         let own = (self.config.me, number);
         let Some(dump) = self.dumps.open.get_mut(&number) else { return };
+
         match dump.step {
             Step::Sync if dump.blocks_writes(&self.view) => {
                 self.holds.begin(own, &mut self.env);
@@ -102,6 +108,8 @@ impl<A: Address> Engine<A> {
                 return self.env.timers.disarm(Timer::Dump(number));
             }
         }
+
+        // Only the peers that have completed the first step take part in the later ones.
         dump.missing.clone_from(&dump.holders);
         self.begin_step(number);
     }
@@ -109,13 +117,16 @@ impl<A: Address> Engine<A> {
     pub(in crate::engine) fn fail_dump(&mut self, number: u64) {
         let Some(dump) = self.dumps.open.remove(&number) else { return };
         self.env.timers.disarm(Timer::Dump(number));
+
         if dump.step == Step::Hold {
             self.holds.end((self.config.me, number), &mut self.links, &mut self.env);
             let question = Request { dump: number, step: Step::Release }.id(false);
-            let links = dump.holders.iter().filter_map(|it| self.links.subscribed(*it)).collect();
+            let links =
+                dump.holders.iter().filter_map(|peer| self.links.subscribed(*peer)).collect();
             let release = Message::Get { question, keys: Vec::new() };
             self.links.send_to_all(links, release, &mut self.env);
         }
+
         let backend = self.config.backend;
         let reason = dump.failure().to_owned();
         self.env.refuse(dump.call, MembershipError::Unavailable { backend, reason });

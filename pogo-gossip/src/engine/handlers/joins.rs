@@ -40,16 +40,19 @@ impl<A: Address> Engine<A> {
         if !self.bootstrap.is_discovering() {
             return;
         }
+
         if let Err(error) = self.skew.check(self.env.now) {
             // The clocks may be corrected before a retry.
             self.sample_clocks(self.swim.live_peers().collect());
             return self.fail_joins(&error);
         }
+
         let source = self.links.in_step().next();
         if let Some(link) = source {
             self.bootstrap.read_from(link, self.shared.len(), &mut self.env);
             return self.request_shared_records(link);
         }
+
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         let has_only_clients = self.sessions.are_all_clients();
         let now = self.env.now.mono;
@@ -82,6 +85,7 @@ impl<A: Address> Engine<A> {
         for (link, root) in self.links.take_deferred_roots() {
             self.on_message(link, Message::Sync(root));
         }
+
         // The snapshot may be incomplete: its source may be new too, or may have received a record
         // after sending the corresponding page.
         let others: Vec<LinkId> = self.links.in_step().collect();
@@ -99,6 +103,7 @@ impl<A: Address> Engine<A> {
         {
             return false;
         }
+
         let mut changed = false;
         for session in joining {
             changed |= self.advance_naming(session);
@@ -116,6 +121,7 @@ impl<A: Address> Engine<A> {
                 NameStatus::Taken
             }
         };
+
         let now = self.env.now.mono;
         let probe_until = now + self.config.timing.detection;
         match self.sessions.advance_naming(id, status, now, probe_until) {
@@ -142,6 +148,7 @@ impl<A: Address> Engine<A> {
                 Vec::from_iter(self.may_have_unknown_members().then_some(Event::StrangerLost));
             notices.extend(self.quorum_event(id));
             self.voters.needs_review = true;
+
             self.sessions.send_snapshot(
                 id,
                 &self.view,
@@ -156,10 +163,11 @@ impl<A: Address> Engine<A> {
     /// Returns whether unknown members may be running: a peer failed before entering the view, or
     /// no seed or former peer has responded.
     fn may_have_unknown_members(&self) -> bool {
-        let mut failed = self.swim.peers().filter(|it| it.life == Life::Dead);
+        let mut failed = self.swim.peers().filter(|state| state.life == Life::Dead);
         let seeds = self.dialler.seeds();
-        ((seeds.has_unseen() || seeds.has_silent_former_peer()) && self.swim.is_alone())
-            || failed.any(|it| !self.view.knows_members_of(it.peer))
+        let has_silent_address = seeds.has_unseen() || seeds.has_silent_former_peer();
+        (has_silent_address && self.swim.is_alone())
+            || failed.any(|state| !self.view.knows_members_of(state.peer))
     }
 
     fn fail_joins(&mut self, error: &MembershipError) {

@@ -41,11 +41,13 @@ impl<A: Address> Engine<A> {
             ?before,
             "peer state changed"
         );
+
         if let Some(after) =
             self.suspicion_times.on_change(peer, update.life, before, self.env.now.mono)
         {
             self.env.emit(Output::Detected { after });
         }
+
         match update.life {
             Life::Alive | Life::Suspect if update.addr == self.config.addr => {
                 // This peer now owns the address, so its previous owner is dead.
@@ -69,8 +71,10 @@ impl<A: Address> Engine<A> {
         let peer = update.peer;
         self.env.timers.disarm(Timer::ExpirePeer(peer));
         self.dialler.on_alive(peer);
+
         self.view.require(update);
         self.add_to_view_if_synced(peer);
+
         let stale = self.links.to_old_address(update);
         for link in &stale {
             self.close(*link);
@@ -85,6 +89,7 @@ impl<A: Address> Engine<A> {
         self.remove_from_view(peer);
         self.stop_waiting_for(peer);
         self.env.arm_after(Timer::ExpirePeer(peer), RECORD_RETENTION);
+
         if before != Some(Life::Dead) {
             let now = self.env.now.mono;
             if let Some(oldest) =
@@ -94,6 +99,7 @@ impl<A: Address> Engine<A> {
             }
             self.dialler.schedule_rotation(&self.swim, &mut self.env);
         }
+
         // After a partition, the old connections would stay stalled for a long time.
         self.close_links(peer);
         self.dialler.redial_failed_peer(peer, &self.swim, &mut self.env);
@@ -126,7 +132,7 @@ impl<A: Address> Engine<A> {
 
     /// Drops the records of a failed peer that hosted members. Returns whether there were any.
     fn expire_records(&mut self, peer: PeerId) -> bool {
-        let life = self.swim.peer(peer).map(|it| it.life);
+        let life = self.swim.peer(peer).map(|state| state.life);
         let has_records =
             life == Some(Life::Dead) && self.view.had_servers(peer) && self.owned.at(peer) > 0;
         if has_records {
@@ -139,8 +145,8 @@ impl<A: Address> Engine<A> {
     /// Forgets failed peers whose member names have all been taken over, since they will not
     /// return.
     pub(super) fn forget_predecessors(&mut self, scope: &Scope, name: &MemberName) {
-        let dead: Vec<PeerId> =
-            self.swim.peers().filter(|it| it.life == Life::Dead).map(|it| it.peer).collect();
+        let dead = self.swim.peers().filter(|state| state.life == Life::Dead);
+        let dead: Vec<PeerId> = dead.map(|state| state.peer).collect();
         for peer in dead {
             if self.view.is_replaced(peer, scope, name) {
                 self.forget_peer(peer);
@@ -150,9 +156,10 @@ impl<A: Address> Engine<A> {
 
     /// Forgets a peer that is dead or has left.
     fn forget_peer(&mut self, peer: PeerId) {
-        if self.swim.peer(peer).is_none_or(|it| it.life < Life::Dead) {
+        if self.swim.peer(peer).is_none_or(|state| state.life < Life::Dead) {
             return;
         }
+
         self.disconnect(peer);
         self.env.timers.disarm(Timer::ExpirePeer(peer));
         self.owned.drop_owner(peer);

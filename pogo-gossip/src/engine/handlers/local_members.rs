@@ -26,6 +26,7 @@ impl<A: Address> Engine<A> {
             key.key.is_none() || self.sessions.has_listener(&key.scope, Some(key.boot))
         };
         let news = updates.iter().filter(|(key, _)| is_news(key)).cloned().collect();
+
         let at = self.owned.publish(updates);
         if at != before {
             self.swim.set_owned(at);
@@ -35,6 +36,7 @@ impl<A: Address> Engine<A> {
                 self.links.send_to_all(links, Message::Owned(delta), &mut self.env);
             }
         }
+
         self.await_acks(waiter, Payload::Owned(at), None);
     }
 
@@ -44,8 +46,9 @@ impl<A: Address> Engine<A> {
         let Some(session) = self.sessions.get(id) else { return };
         let scope = session.scope().clone();
         let info = session.member_named(name, &self.view, self.env.now.wall);
+
         self.sessions.evict_former(&scope, info.id.boot, &mut self.env);
-        let reports = self.keys_of(&scope, info.id.boot).filter(|it| it.key.is_some());
+        let reports = self.keys_of(&scope, info.id.boot).filter(|owned| owned.key.is_some());
         let removals = reports.map(|key| (key, None)).collect();
         self.publish_member(id, &scope, info, removals, waiter);
     }
@@ -62,6 +65,7 @@ impl<A: Address> Engine<A> {
         let key = OwnedKey { scope: scope.clone(), boot: info.id.boot, key: None };
         let standing = self.apply_standing(id, &mut info).unwrap_or_default();
         let enforces_seals = true;
+
         match postcard::to_allocvec(&(MemberRecord::Here(info), standing, enforces_seals)) {
             Ok(value) => {
                 updates.push((key, Some(Bytes::from(value))));
@@ -105,6 +109,7 @@ impl<A: Address> Engine<A> {
         waiter: Waiter,
     ) {
         let mut updates: Vec<_> = self.keys_of(scope, boot).map(|key| (key, None)).collect();
+        // The membership record comes first, because its `key` is `None`.
         if let (Some((_, value)), Some(member_record)) = (updates.first_mut(), member_record) {
             *value = postcard::to_allocvec(member_record).ok().map(Bytes::from);
         }
@@ -149,6 +154,7 @@ impl<A: Address> Engine<A> {
             }
             Some(_) | None => {}
         }
+
         // Announce the leave even if the join never finished, so that peers do not keep redialling.
         if self.sessions.is_empty() && !self.has_left() {
             self.swim.leave(self.env.now.mono);

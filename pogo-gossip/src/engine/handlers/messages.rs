@@ -17,12 +17,14 @@ impl<A: Address> Engine<A> {
     pub(in crate::engine) fn on_received(&mut self, link: LinkId, message: Message<A>) {
         let Some(message) = self.screen_message(link, message) else { return };
         let now = self.env.now.mono;
+
         self.links.heard(link);
-        if self.bootstrap.is_progress(link, &message, &self.links, self.sessions.has_joining(), now)
-        {
+        let has_joining = self.sessions.has_joining();
+        if self.bootstrap.is_progress(link, &message, &self.links, has_joining, now) {
             self.bootstrap.extend(self.shared.len(), &mut self.env);
         }
         self.links.note_bulk_data(link, &message, now);
+
         if message.is_signal(Signal::Heartbeat) {
             if let Some(peer) = self.links.peer(link) {
                 self.swim.heartbeat(now, peer);
@@ -60,7 +62,7 @@ impl<A: Address> Engine<A> {
                 }
             }
             Message::PutAck(batch) => {
-                self.voters.on_reply(Reply::ListStored, |it| it.write == Some(batch));
+                self.voters.on_reply(Reply::ListStored, |transfer| transfer.write == Some(batch));
                 self.on_ack(peer, batch);
             }
             Message::Sync(SyncMessage::Children { depth: LEAF_HASHES, nodes }) => {

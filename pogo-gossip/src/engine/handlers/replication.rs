@@ -37,15 +37,18 @@ impl<A: Address> Engine<A> {
     ) {
         // Treat the reported version as an acknowledgement, because those changes will not be
         // resent.
-        if let Some(mine) = of.iter().find(|it| it.owner == self.config.me) {
+        if let Some(mine) = of.iter().find(|progress| progress.owner == self.config.me) {
             self.on_owned_ack(peer, mine.at);
         }
+
         let deltas = if others {
             // The sender does not list failed peers, so avoid building their deltas.
-            let failed = self.owned.progress().into_iter().filter(|it| !self.is_live_owner(it));
-            self.owned.deltas(&of.iter().copied().chain(failed).collect::<Vec<_>>())
+            let failed =
+                self.owned.progress().into_iter().filter(|replica| !self.is_live_owner(replica));
+            let versions: Vec<_> = of.iter().copied().chain(failed).collect();
+            self.owned.deltas(&versions)
         } else {
-            of.iter().flat_map(|it| self.owned.delta_since(it.owner, it.at)).collect()
+            of.iter().flat_map(|known| self.owned.delta_since(known.owner, known.at)).collect()
         };
         let me = self.config.me;
         for delta in deltas {
@@ -53,6 +56,7 @@ impl<A: Address> Engine<A> {
                 self.links.send(link, Message::Owned(delta), &mut self.env);
             }
         }
+
         self.links.send(link, Message::InStep, &mut self.env);
         if self.links.mark_subscribed(link) {
             self.resend_pending(peer);
@@ -74,6 +78,7 @@ impl<A: Address> Engine<A> {
         if self.swim.peer(owner).is_none() {
             return;
         }
+
         match self.owned.apply(link, delta) {
             Applied::Changes { updates } => {
                 if self.view.has_peer(owner) {
@@ -91,6 +96,7 @@ impl<A: Address> Engine<A> {
             Applied::Known | Applied::Mine => {}
             Applied::Part => return,
         }
+
         if from == owner {
             let at = self.owned.at(owner);
             self.links.send(link, Message::OwnedAck(at), &mut self.env);
@@ -121,14 +127,16 @@ impl<A: Address> Engine<A> {
         records.retain(|(key, record)| {
             let merged = is_valid(key, record).then(|| self.shared.merge_copy(key, record));
             if merged == Some(Merged::Stale) {
-                let current = self.shared.get(key).filter(|it| is_outranked(record, it));
+                let current = self.shared.get(key).filter(|stored| is_outranked(record, stored));
                 outranking.extend(current.map(|current| (key.clone(), current.clone())));
             }
             merged == Some(Merged::Applied)
         });
+
         let onward = self.onward(&records);
         self.sessions.notify_shared(records, None, &mut self.env);
         self.forward(came_over, onward);
+
         for records in parts(outranking).into_iter().filter(|part| !part.is_empty()) {
             let message = Message::Sync(SyncMessage::Records { records, last: false });
             self.links.send(came_over, message, &mut self.env);
@@ -152,18 +160,24 @@ impl<A: Address> Engine<A> {
             // Otherwise every peer would also send the records that bootstrap is downloading.
             return self.links.defer_root(link, message);
         }
+
         if matches!(message, SyncMessage::Page { more: false, .. }) {
-            self.voters.on_reply(Reply::RecordsSent, |it| it.link == link && it.dump.is_some());
+            self.voters.on_reply(Reply::RecordsSent, |transfer| {
+                transfer.link == link && transfer.dump.is_some()
+            });
         }
+
         let is_listing = matches!(message, SyncMessage::Leaves { .. });
         let Step { replies, applied, gone, finished } = self.shared.sync(peer, message);
         for reply in replies {
             self.links.send(link, Message::Sync(reply), &mut self.env);
         }
+
         let onward = self.onward(&applied);
         self.sessions.notify_shared(applied, None, &mut self.env);
         self.sessions.notify_removed(gone, &mut self.env);
         self.forward(link, onward);
+
         if finished || is_listing {
             self.links.end_comparison(link);
         }
@@ -188,6 +202,7 @@ impl<A: Address> Engine<A> {
             else {
                 continue;
             };
+
             let key = ScopedKey { scope, key };
             if self.shared.merge_copy(&key, &record) == Merged::Applied {
                 self.sessions.notify_shared(vec![(key, record)], None, &mut self.env);
@@ -200,10 +215,12 @@ impl<A: Address> Engine<A> {
         let now = self.env.now.mono;
         let interval = self.config.timing.compare_interval;
         self.env.arm_after(Timer::AntiEntropy, interval);
+
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         if self.bootstrap.is_done() {
             self.dialler.keep_neighbours(&topology, &mut self.env);
         }
+
         let mut subscribed = self.links.all_subscribed();
         // Overlapping rounds on a slow link would each transfer the same differences.
         subscribed.retain(|(_, link)| {
@@ -211,6 +228,7 @@ impl<A: Address> Engine<A> {
         });
         // A round would find the records that wait for the window, and send them a second time.
         subscribed.retain(|(peer, _)| !self.links.has_backlog(*peer));
+
         let pick = self.env.rng.below(subscribed.len().max(1));
         if let Some((_, link)) = subscribed.get(pick).copied()
             && self.bootstrap.is_done()
@@ -237,7 +255,7 @@ impl<A: Address> Engine<A> {
     /// Returns the replica versions of this peer and of all live peers.
     pub(super) fn live_progress(&self) -> Vec<Progress> {
         let mut progress = self.owned.progress();
-        progress.retain(|it| self.is_live_owner(it));
+        progress.retain(|replica| self.is_live_owner(replica));
         progress
     }
 
@@ -266,6 +284,7 @@ impl<A: Address> Engine<A> {
             remaining.push(self.shared.get(&key).cloned());
             gone.extend(is_removed.then_some(key.key));
         }
+
         if !gone.is_empty() {
             self.sessions.notify(scope, None, Event::SharedGone(gone), &mut self.env);
         }
@@ -275,12 +294,12 @@ impl<A: Address> Engine<A> {
     /// Returns the peers that must have a record before it is collected. If another one returns with an older record, the
     /// deletion marker restores the tombstone.
     fn awaited_peers(&self) -> Vec<PeerId> {
-        let awaited = self.swim.peers().filter(|it| match it.life {
+        let awaited = self.swim.peers().filter(|state| match state.life {
             Life::Alive | Life::Suspect => true,
-            Life::Dead => self.is_expected_back(it.peer),
+            Life::Dead => self.is_expected_back(state.peer),
             Life::Left => false,
         });
-        awaited.map(|it| it.peer).collect()
+        awaited.map(|state| state.peer).collect()
     }
 
     /// Returns whether a failed peer still delays collection. A non-voter is usually replaced under another name, so it

@@ -28,10 +28,12 @@ impl<A: Address> Engine<A> {
     /// Returns the addresses of the members visible to `session`.
     pub fn addresses(&self, session: SessionId) -> Vec<(BootId, A)> {
         let Some(session) = self.sessions.get(session) else { return Vec::new() };
-        let addrs = self.swim.all().into_iter().map(|it| (it.peer, it.addr));
+        let addrs = self.swim.all().into_iter().map(|state| (state.peer, state.addr));
         let addrs: BTreeMap<PeerId, A> = addrs.collect();
         let members = self.view.members(session.scope());
-        members.filter_map(|it| Some((it.info.id.boot, addrs.get(&it.peer)?.clone()))).collect()
+        members
+            .filter_map(|member| Some((member.info.id.boot, addrs.get(&member.peer)?.clone())))
+            .collect()
     }
 
     /// Returns the local copies of a member's owned records, with `None` for each missing key.
@@ -46,17 +48,18 @@ impl<A: Address> Engine<A> {
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let scope = self.sessions.live(session).ok_or(MembershipError::SessionEnded)?.scope();
-        let seen = self.view.member(scope, member.boot).filter(|it| it.info.id == *member);
-        let peer = seen.map(|it| it.peer).ok_or_else(|| MembershipError::Unavailable {
+        let seen = self.view.member(scope, member.boot).filter(|seen| seen.info.id == *member);
+        let peer = seen.map(|seen| seen.peer).ok_or_else(|| MembershipError::Unavailable {
             backend: self.config.backend,
             reason: format!("{member} is not a known live member"),
         })?;
-        let key = |key: &Key| OwnedKey {
+
+        let owned_key = |key: &Key| OwnedKey {
             scope: scope.clone(),
             boot: member.boot,
             key: Some(key.clone()),
         };
-        Ok(keys.iter().map(|it| self.owned.get(peer, &key(it))).collect())
+        Ok(keys.iter().map(|key| self.owned.get(peer, &owned_key(key))).collect())
     }
 
     pub(in crate::engine) fn on_request(
@@ -72,6 +75,7 @@ impl<A: Address> Engine<A> {
         let boot = session.boot();
         let backend = self.config.backend;
         let unsupported = |what| MembershipError::Unsupported { backend, what };
+
         match request {
             MembershipRequest::SetStatus(status) => {
                 if let Some(info) = self.sessions.set_status(id, status) {
@@ -79,7 +83,7 @@ impl<A: Address> Engine<A> {
                 }
             }
             MembershipRequest::Publish(batch) => {
-                match too_large(batch.iter().map(|it| (&it.key, &it.value))) {
+                match too_large(batch.iter().map(|update| (&update.key, &update.value))) {
                     Some(error) => self.env.refuse(call, error),
                     None => self.publish(owned_updates(&scope, boot, batch), Waiter::Call(call)),
                 }
@@ -123,10 +127,11 @@ impl<A: Address> Engine<A> {
         quorum: Option<Quorum>,
         call: CallId,
     ) {
-        let size = too_large(puts.iter().map(|put| (&put.key, &put.record.value)));
-        if let Some(error) = size.or_else(|| self.skew.check_jump(self.env.now).err()) {
+        let size_error = too_large(puts.iter().map(|put| (&put.key, &put.record.value)));
+        if let Some(error) = size_error.or_else(|| self.skew.check_jump(self.env.now).err()) {
             return self.env.refuse(call, error);
         }
+
         self.shared.reserve(puts.len());
         let mut written = Vec::with_capacity(puts.len());
         let mut outcomes = Vec::with_capacity(puts.len());
@@ -141,13 +146,16 @@ impl<A: Address> Engine<A> {
                 Merged::Stale => PutOutcome::Stale { current: self.shared.get(&scoped).cloned() },
             });
         }
+
         if self.sessions.has_listener(scope, Some(author)) {
             self.sessions.notify_shared(written.clone(), Some(author), &mut self.env);
         }
+
         let quorum = quorum.filter(|_| !written.is_empty());
         let payload = Payload::Shared { records: written.clone(), outcomes };
         if let Some(write) = self.await_acks(Waiter::Call(call), payload, quorum) {
-            self.send_paced(self.links.for_broadcast(|_, _| true), Purpose::Write(write), written);
+            let links = self.links.for_broadcast(|_, _| true);
+            self.send_paced(links, Purpose::Write(write), written);
         }
     }
 
@@ -166,9 +174,12 @@ impl<A: Address> Engine<A> {
         let window = self.config.timing.detection;
         let round = self.quorum_probes.begin_round(window, &topology, &mut self.env);
         let Some((round, links)) = round else { return };
+
         for link in links {
             self.links.send(link, Message::Ask(round), &mut self.env);
         }
+
+        // Other members in this process need no probe, so this peer answers for them.
         self.quorum_probes.on_reply(
             self.config.me,
             round,
@@ -185,7 +196,7 @@ fn owned_updates(
     batch: Vec<OwnedUpdate>,
 ) -> Vec<(OwnedKey, Option<Bytes>)> {
     let key = |key: Key| OwnedKey { scope: scope.clone(), boot, key: Some(key) };
-    batch.into_iter().map(|it| (key(it.key), it.value)).collect()
+    batch.into_iter().map(|update| (key(update.key), update.value)).collect()
 }
 
 /// Returns an error if a key or value exceeds the size limits that peers enforce.

@@ -27,7 +27,8 @@ impl<A: Address> Engine<A> {
         }
 
         let mut records = message.shared_records().iter();
-        if records.any(|(key, it)| self.shared.would_break_seal(key, it)) && self.enforces_seal() {
+        let breaks_seal = records.any(|(key, record)| self.shared.would_break_seal(key, record));
+        if breaks_seal && self.enforces_seal() {
             self.refuse_sender(link);
             return None;
         }
@@ -43,7 +44,7 @@ impl<A: Address> Engine<A> {
             && self.links.peer(link).is_none()
             && self.enforces_seal()
         {
-            self.screening.hold(link, hello.clone(), |it| self.links.contains(it));
+            self.screening.hold(link, hello.clone(), |id| self.links.contains(id));
             return None;
         }
         Some(message)
@@ -88,8 +89,9 @@ impl<A: Address> Engine<A> {
 
     /// A new link stays open until its keepalive fails, because the peer would otherwise reconnect at once.
     fn refuse_sender(&mut self, link: LinkId) {
-        let held = self.screening.release(link).map(|it| (it.peer, it.addr));
-        let known = self.links.peer(link).and_then(|it| Some((it, self.swim.addr_of(it)?.clone())));
+        let held = self.screening.release(link).map(|hello| (hello.peer, hello.addr));
+        let known =
+            self.links.peer(link).and_then(|peer| Some((peer, self.swim.addr_of(peer)?.clone())));
         let Some((peer, address)) = held.or(known).filter(|_| self.links.contains(link)) else {
             return self.close(link);
         };
@@ -109,7 +111,9 @@ impl<A: Address> Engine<A> {
 
     /// Removes a peer that has refused this one from the view, so that no further call is routed to its members.
     fn on_refused(&mut self, link: LinkId) {
-        let Some(peer) = self.links.peer(link).filter(|it| self.swim.is_live(*it)) else { return };
+        let Some(peer) = self.links.peer(link).filter(|peer| self.swim.is_live(*peer)) else {
+            return;
+        };
 
         tracing::error!(
             target: LOG,

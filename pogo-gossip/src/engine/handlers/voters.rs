@@ -50,9 +50,11 @@ impl<A: Address> Engine<A> {
         if !mem::take(&mut self.voters.needs_review) {
             return false;
         }
+
         if mem::take(&mut self.voters.needs_probes) {
             self.send_quorum_probes();
         }
+
         self.voters.seekers.retain(|id, _| self.sessions.get(*id).is_some());
         for id in self.voters.seekers.keys().copied().collect::<Vec<_>>() {
             self.review_session(id);
@@ -71,8 +73,9 @@ impl<A: Address> Engine<A> {
     fn read_voter_lists(&mut self) {
         let mut has_changed = false;
         for scope in self.shared.listed_scopes() {
-            has_changed |=
-                self.shared.voter_list(scope).is_some_and(|it| self.view.set_voter_list(scope, it));
+            if let Some(list) = self.shared.voter_list(scope) {
+                has_changed |= self.view.set_voter_list(scope, list);
+            }
         }
         if has_changed {
             self.voters.needs_review = true;
@@ -98,17 +101,20 @@ impl<A: Address> Engine<A> {
         let Some(session) = self.sessions.live(id) else { return };
         let scope = session.scope().clone();
         let me = self.view.member(&scope, session.boot()).and_then(Announced::applicant);
+
         if self.configured_quorum(&scope).is_some() {
             if !self.env.timers.is_armed(Timer::Voters) {
-                self.env
-                    .arm_after(Timer::Voters, self.config.timing.detection / REVIEWS_PER_WINDOW);
+                let interval = self.config.timing.detection / REVIEWS_PER_WINDOW;
+                self.env.arm_after(Timer::Voters, interval);
             }
+
             let cluster = survey(&scope, &self.view, &self.shared, self.env.now.wall);
-            if let Some(me) = me.filter(|it| cluster.applicants.contains(it)) {
+            if let Some(me) = me.filter(|me| cluster.applicants.contains(me)) {
                 self.take_step(id, &scope, &cluster, &me);
             }
             self.publish_standing(id, &scope, false);
         }
+
         if let Some(event) = self.quorum_event(id) {
             self.env.emit(Output::Event { session: id, event });
         }
@@ -116,31 +122,31 @@ impl<A: Address> Engine<A> {
 
     fn configured_quorum(&self, scope: &Scope) -> Option<NonZeroU32> {
         let of_others =
-            || self.view.members(scope).find_map(|it| Some(it.standing?.candidacy?.size));
-        self.voters.settings.map(|it| it.size).or_else(of_others)
+            || self.view.members(scope).find_map(|member| Some(member.standing?.candidacy?.size));
+        self.voters.settings.map(|settings| settings.size).or_else(of_others)
     }
 
     /// Returns the event that a session needs if the quorum's health has changed.
     pub(super) fn quorum_event(&mut self, id: SessionId) -> Option<Event> {
         let scope = self.sessions.get(id)?.scope();
         let current = self.configured_quorum(scope).map(|size| {
-            health(
-                &survey(scope, &self.view, &self.shared, self.env.now.wall),
-                scope,
-                &self.view,
-                size,
-            )
+            let cluster = survey(scope, &self.view, &self.shared, self.env.now.wall);
+            health(&cluster, scope, &self.view, size)
         });
-        let seeker = self.voters.seekers.get_mut(&id).filter(|it| it.health != current)?;
+
+        let seeker = self.voters.seekers.get_mut(&id).filter(|seeker| seeker.health != current)?;
         let before = mem::replace(&mut seeker.health, current.clone());
+
         let name = &self.sessions.get(id)?.member()?.id.name;
-        let reason =
-            |it: &QuorumHealth| it.unusable.get(name).or_else(|| it.candidates.get(name)).cloned();
-        if let Some(now) = current.as_ref().filter(|it| !it.is_admitting).and_then(reason)
+        let reason = |health: &QuorumHealth| {
+            health.unusable.get(name).or_else(|| health.candidates.get(name)).cloned()
+        };
+        if let Some(now) = current.as_ref().filter(|health| !health.is_admitting).and_then(reason)
             && before.as_ref().and_then(reason).as_ref() != Some(&now)
         {
             tracing::info!(target: LOG, reason = now, "this member does not count towards a quorum");
         }
+
         Some(Event::Quorum(current.map(Arc::new)))
     }
 
@@ -156,9 +162,10 @@ impl<A: Address> Engine<A> {
                     seeker.may_have_lost_writes = true;
                     tracing::error!(target: LOG, "a quorum of voters has lost its data, so acknowledged writes may be lost");
                 }
-                cluster.list.as_ref().and_then(|it| it.admitting(me))
+                cluster.list.as_ref().and_then(|list| list.admitting(me))
             }
         };
+
         if let Some(list) = changed {
             self.shared.merge_voter_list(scope, &list);
             self.read_voter_lists();
@@ -174,12 +181,13 @@ impl<A: Address> Engine<A> {
         mut sources: BTreeSet<Source>,
     ) -> bool {
         // The members of this peer share their records.
-        sources.retain(|it| {
-            self.view.holder(scope, &it.name).is_none_or(|it| it.peer != self.config.me)
+        sources.retain(|source| {
+            self.view.holder(scope, &source.name).is_none_or(|holder| holder.peer != self.config.me)
         });
-        let earlier = self.voters.seekers.get_mut(&id).and_then(|it| it.copying.take());
+
+        let earlier = self.voters.seekers.get_mut(&id).and_then(|seeker| seeker.copying.take());
         let mut copying =
-            earlier.filter(|it| it.claim == claim).unwrap_or_else(|| Copying::new(claim));
+            earlier.filter(|copying| copying.claim == claim).unwrap_or_else(|| Copying::new(claim));
         for source in &sources {
             if copying.lacks(source, |link| self.links.contains(link))
                 && let Some(transfer) = self.begin_transfer(scope, source)
@@ -187,6 +195,7 @@ impl<A: Address> Engine<A> {
                 copying.add(source.clone(), transfer);
             }
         }
+
         let is_durable = copying.finish(&sources, &mut self.voters.flushes);
         if let Some(seeker) = self.voters.seekers.get_mut(&id) {
             seeker.copying = (!is_durable).then_some(copying);
@@ -201,18 +210,15 @@ impl<A: Address> Engine<A> {
             self.dialler.dial(target_of(peer, &self.swim)?, &topology, &mut self.env);
             return None;
         };
+
         let batch = self.writes.reserve_id();
         let dump = self.dumps.reserve_number();
+        let records = vec![self.shared.voter_list_record(scope)?];
+        let question = Request { dump, step: dumps::Step::Sync }.id(false);
+
         for message in [
-            Message::Put {
-                batch,
-                records: vec![self.shared.voter_list_record(scope)?],
-                more: false,
-            },
-            Message::Get {
-                question: Request { dump, step: dumps::Step::Sync }.id(false),
-                keys: Vec::new(),
-            },
+            Message::Put { batch, records, more: false },
+            Message::Get { question, keys: Vec::new() },
             Message::Sync(self.shared.leaf_hashes()),
         ] {
             self.links.send(link, message, &mut self.env);
@@ -222,7 +228,10 @@ impl<A: Address> Engine<A> {
 
     pub(super) fn on_copy_response(&mut self, link: LinkId, request: Request, is_success: bool) {
         let reply = if is_success { Reply::RecordsSent } else { Reply::Refused };
-        if self.voters.on_reply(reply, |it| it.dump == Some(request.dump)) && !is_success {
+        let is_awaited =
+            self.voters.on_reply(reply, |transfer| transfer.dump == Some(request.dump));
+        if is_awaited && !is_success {
+            // A source of 0.5.0 or earlier can only send all its records.
             self.links.send(link, Message::Sync(SyncMessage::Pull(None)), &mut self.env);
         }
     }
@@ -230,18 +239,21 @@ impl<A: Address> Engine<A> {
     /// Gives the member of a session the role that follows from the list, and returns its standing.
     pub(super) fn apply_standing(&self, id: SessionId, info: &mut MemberInfo) -> Option<Standing> {
         let Settings { size, disk } = self.voters.settings?;
-        let session = self.sessions.get(id).filter(|it| it.wants_to_vote())?;
+        let session = self.sessions.get(id).filter(|session| session.wants_to_vote())?;
         let seeker = self.voters.seekers.get(&id)?;
+
         let list = self.view.voter_list(session.scope());
         let has_waited =
             list.is_none() && seeker.founds_at.is_some_and(|at| at <= self.env.now.mono);
         let candidacy = Some(Candidacy { disk, size, has_waited });
+
         let votes = Applicant { name: info.id.name.clone(), candidacy }.votes(list)
             && !self.skew.is_ahead();
         let role = if votes { Role::Voter } else { Role::NonVoter };
         if info.metadata.role() != role {
             Arc::make_mut(&mut info.metadata).set_role(role);
         }
+
         let defect = if self.skew.is_ahead() {
             Some(Defect::Clock)
         } else {
@@ -252,13 +264,15 @@ impl<A: Address> Engine<A> {
 
     /// Publishes the role and the standing of a live member if they have changed, or if `repeats_role` is set.
     fn publish_standing(&mut self, id: SessionId, scope: &Scope, repeats_role: bool) {
-        let published = self.sessions.live(id).and_then(|it| self.view.member(scope, it.boot()));
+        let published =
+            self.sessions.live(id).and_then(|session| self.view.member(scope, session.boot()));
         let Some(published) = published else { return };
         let mut info = published.info.clone();
         let Some(standing) = self.apply_standing(id, &mut info) else { return };
+
         if repeats_role || info != published.info {
             // Release 0.5.0 reads the role only of a member that is new to it.
-            if self.view.members(scope).any(|it| it.standing.is_none()) {
+            if self.view.members(scope).any(|member| member.standing.is_none()) {
                 self.publish_interruption(scope, info.id.boot);
             }
             if let Some(seeker) = self.voters.seekers.get_mut(&id) {
@@ -267,17 +281,22 @@ impl<A: Address> Engine<A> {
         } else if published.standing == Some(standing) {
             return;
         }
+
         self.publish_member(id, scope, info, Vec::new(), Waiter::Nobody);
     }
 
     /// Repeats the changes of role that a peer of 0.5.0 has missed. It catches up in one delta, which hides the interruption.
     pub(super) fn repeat_role_changes(&mut self, peer: PeerId) {
         let acked = self.writes.acked_version(peer);
-        let missed =
-            self.voters.seekers.iter().filter(|(_, it)| (1..it.role_changed_at).contains(&acked));
+        let seekers = self.voters.seekers.iter();
+        let missed = seekers.filter(|(_, seeker)| (1..seeker.role_changed_at).contains(&acked));
         for id in missed.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let Some(scope) = self.sessions.get(id).map(|it| it.scope().clone()) else { continue };
-            if self.view.members(&scope).any(|it| it.peer == peer && it.standing.is_none()) {
+            let Some(scope) = self.sessions.get(id).map(|session| session.scope().clone()) else {
+                continue;
+            };
+            let is_old_release =
+                |member: &Announced| member.peer == peer && member.standing.is_none();
+            if self.view.members(&scope).any(is_old_release) {
                 self.publish_standing(id, &scope, true);
             }
         }
