@@ -74,6 +74,7 @@ impl<A: Address> Skew<A> {
         let mut offsets: Vec<i128> = self.offsets.values().copied().collect();
         offsets.sort_unstable();
         let Some(&median) = offsets.get(offsets.len() / 2) else { return Ok(()) };
+
         let mine = offset(now.mono, now.wall);
         if is_beyond(mine, median) {
             let ahead_ms = u64::try_from(mine - median).unwrap_or(u64::MAX);
@@ -91,6 +92,7 @@ impl<A: Address> Skew<A> {
             self.check(now).inspect_err(|_| self.is_ahead = true)?;
             self.mine = mine;
         }
+
         // Track the minimum, so that a step back followed by a step forward counts as a jump.
         self.mine = self.mine.min(mine);
         self.last_sample = None;
@@ -117,7 +119,7 @@ impl<A: Address> Skew<A> {
     }
 
     pub(super) fn has_deferred(&self, call: CallId) -> bool {
-        self.waiting.iter().any(|(_, it, _)| *it == call)
+        self.waiting.iter().any(|(_, deferred, _)| *deferred == call)
     }
 
     /// Returns the few of `peers` whose clocks to read again.

@@ -31,8 +31,8 @@ impl<A: Address> MergeWarning<A> {
         if is_from_other_cluster(hello, swim, view)
             && !pogo_core::mutant::is_mutated("clusters meet in silence")
         {
-            let alive = hello.peers.iter().filter(|it| it.life < Life::Dead);
-            self.clusters.insert(hello.peer, alive.map(|it| it.addr.clone()).collect());
+            let alive = hello.peers.iter().filter(|state| state.life < Life::Dead);
+            self.clusters.insert(hello.peer, alive.map(|state| state.addr.clone()).collect());
         }
     }
 
@@ -62,7 +62,7 @@ impl<A: Address> MergeWarning<A> {
 fn is_from_other_cluster<A: Address>(hello: &Hello<A>, swim: &Swim<A>, view: &View) -> bool {
     let is_known = |peer: PeerId| peer == view.me() || swim.peer(peer).is_some();
     let has_cluster = view.hosts_joined_member(view.me()) || !swim.is_alone();
-    has_cluster && !is_known(hello.peer) && !hello.peers.iter().any(|it| is_known(it.peer))
+    has_cluster && !is_known(hello.peer) && !hello.peers.iter().any(|state| is_known(state.peer))
 }
 
 #[cfg(test)]

@@ -79,8 +79,8 @@ impl Dump {
     pub(super) fn blocks_writes(&self, view: &View) -> bool {
         let holds = |peer: PeerId| peer == view.me() || self.holders.contains(&peer);
         // A cluster has fewer than twice as many voters, so a quorum of holders also outnumbers those that are not visible.
-        self.quorum.as_ref().map_or(self.missing.is_empty() && !self.has_older_peer, |it| {
-            it.is_hosted_by(view, holds) && !it.is_hosted_by(view, |peer| !holds(peer))
+        self.quorum.as_ref().map_or(self.missing.is_empty() && !self.has_older_peer, |quorum| {
+            quorum.is_hosted_by(view, holds) && !quorum.is_hosted_by(view, |peer| !holds(peer))
         })
     }
 

@@ -47,7 +47,7 @@ impl Holds {
         request: Request,
         links: &Links<A>,
     ) {
-        self.announced.retain(|it, _| links.peer(*it).is_some());
+        self.announced.retain(|id, _| links.peer(*id).is_some());
         self.announced.insert(link, request);
     }
 

@@ -27,7 +27,7 @@ impl Quorum {
         if !topology.swim.is_mesh() && topology.chosen_voters().is_none() {
             // Only linked peers respond, and there are fewer of them than a majority of so large a cluster.
             let peers = topology.expected_responders();
-            let responds = |it: &PeerId| *it == topology.view.me() || peers.contains(it);
+            let responds = |peer: &PeerId| *peer == topology.view.me() || peers.contains(peer);
             size = size.min(topology.view.voter_hosts(scope).filter(responds).count());
         }
         Self { scope: scope.clone(), size }
@@ -37,17 +37,19 @@ impl Quorum {
     /// copied the records, and be a voter when the read ends (R42).
     pub(super) fn may_read_from(&self, peer: PeerId, view: &View) -> bool {
         let Some(list) = view.voter_list(&self.scope) else { return true };
-        let hosted = view.members(&self.scope).filter(|it| it.peer == peer);
-        hosted.filter_map(Announced::applicant).any(|it| it.votes(Some(list)))
+        let hosted = view.members(&self.scope).filter(|member| member.peer == peer);
+        hosted.filter_map(Announced::applicant).any(|applicant| applicant.votes(Some(list)))
     }
 
     /// Returns whether the peers that `counts` selects host this quorum.
     pub(super) fn is_hosted_by(&self, view: &View, counts: impl Fn(PeerId) -> bool) -> bool {
-        view.voter_hosts(&self.scope).filter(|it| counts(*it)).count() >= self.size
+        view.voter_hosts(&self.scope).filter(|peer| counts(*peer)).count() >= self.size
     }
 }
 
 /// Returns whether this peer and `peers` together host a quorum, or none is needed.
 pub(super) fn has_quorum(quorum: Option<&Quorum>, peers: &BTreeSet<PeerId>, view: &View) -> bool {
-    quorum.is_none_or(|it| it.is_hosted_by(view, |peer| peer == view.me() || peers.contains(&peer)))
+    quorum.is_none_or(|quorum| {
+        quorum.is_hosted_by(view, |peer| peer == view.me() || peers.contains(&peer))
+    })
 }

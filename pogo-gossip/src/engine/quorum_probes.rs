@@ -47,14 +47,17 @@ impl QuorumProbes {
         if self.wanted_by.is_empty() {
             return None;
         }
+
         let Topology { swim, links, view } = topology;
         let now = env.now.mono;
         self.last += 1;
         self.rounds.retain(|_, asked| *asked >= now.earlier_by(window));
         self.rounds.insert(self.last, now);
-        let is_probed = |it: &PeerId| links.to(*it).is_some() && view.has_peer(*it);
+
+        let is_probed = |peer: &PeerId| links.to(*peer).is_some() && view.has_peer(*peer);
         self.probed = swim.live_peers().filter(is_probed).collect();
         env.arm_after(Timer::QuorumProbes, window / 4);
+
         let voters = swim
             .live_peers()
             .filter(|peer| !view.is_non_voter(*peer) || view.hosts_applicant(*peer));
@@ -80,8 +83,9 @@ impl QuorumProbes {
         let Some(&asked) = self.rounds.get(&round) else { return };
         for &id in &self.wanted_by {
             let Some(session) = sessions.get(id) else { continue };
-            let there = view.members(session.scope()).filter(|it| it.peer == peer);
-            for member in there.map(|it| it.info.id.boot).filter(|it| *it != session.boot()) {
+            let there = view.members(session.scope()).filter(|member| member.peer == peer);
+            let boots = there.map(|member| member.info.id.boot);
+            for member in boots.filter(|boot| *boot != session.boot()) {
                 env.emit(Output::Contact { session: id, member, asked });
             }
         }

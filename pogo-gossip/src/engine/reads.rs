@@ -40,7 +40,7 @@ const UNCONDITIONAL_BYTES: usize = 16 * 1024;
 /// Returns the key that follows `key` in a request if the reader has this large record. No record has such a key, so
 /// 0.3.0 and earlier ignore it.
 fn validator(key: &ScopedKey, record: &Record) -> Option<ScopedKey> {
-    record.value.as_ref().filter(|it| it.len() > UNCONDITIONAL_BYTES)?;
+    record.value.as_ref().filter(|value| value.len() > UNCONDITIONAL_BYTES)?;
     let digest = xxh3_128(&postcard::to_allocvec(&record.stamp).ok()?);
     Some(ScopedKey { scope: key.scope.clone(), key: Key::new(format!("unless/{digest:032x}")) })
 }
@@ -102,18 +102,23 @@ impl Reads {
         env: &mut Env<A>,
     ) -> Vec<(LinkId, Message<A>)> {
         let Topology { links, view, .. } = topology;
+
         let is_local = quorum.is_some() && has_quorum(quorum.as_ref(), &BTreeSet::new(), view);
         let mut missing = if is_local { BTreeSet::new() } else { topology.expected_responders() };
         missing.retain(|peer| view.is_awaited(*peer, quorum.is_some()));
-        missing.retain(|peer| quorum.as_ref().is_none_or(|it| it.may_read_from(*peer, view)));
+        missing
+            .retain(|peer| quorum.as_ref().is_none_or(|quorum| quorum.may_read_from(*peer, view)));
+
         let timeout =
             if quorum.is_some() { self.detection.min(WAIT_FOR_ALL) } else { self.detection };
         let responded = BTreeSet::new();
         let read = PendingRead { call, keys, missing, responded, quorum, began: env.now.mono };
         self.last += 1;
         let id = self.last;
+
         let subscribed = read.missing.iter().filter_map(|peer| links.subscribed(*peer));
         let requests = subscribed.map(|link| (link, read.request(id, shared))).collect();
+
         self.open.insert(id, read);
         env.arm_after(Timer::PendingRead(id), timeout);
         self.check(id, view, shared, env);
@@ -145,7 +150,7 @@ impl Reads {
         env: &mut Env<A>,
     ) {
         let waiting = self.open.iter_mut();
-        let waiting = waiting.filter_map(|(id, it)| it.missing.remove(&peer).then_some(*id));
+        let waiting = waiting.filter_map(|(id, read)| read.missing.remove(&peer).then_some(*id));
         let waiting: Vec<u64> = waiting.collect();
         for id in waiting {
             self.check(id, view, shared, env);
@@ -162,12 +167,14 @@ impl Reads {
     ) {
         self.check(id, topology.view, shared, env);
         let Some(read) = self.open.get(&id) else { return };
+
         let progressed =
-            read.missing.iter().map(|it| topology.links.last_progress(*it)).min().flatten();
+            read.missing.iter().map(|peer| topology.links.last_progress(*peer)).min().flatten();
         let deadline = progressed.map_or(read.began, |at| at.max(read.began)) + self.detection;
         if deadline > env.now.mono {
             return env.timers.arm(Timer::PendingRead(id), deadline);
         }
+
         let Some(read) = self.open.remove(&id) else { return };
         let reason = format!("read timed out: {} live peer(s) did not respond", read.missing.len());
         env.refuse(read.call, MembershipError::Unavailable { backend: self.backend, reason });
@@ -175,22 +182,24 @@ impl Reads {
 
     /// Returns the requests that `peer` has not answered. They may have been lost or never sent.
     pub(super) fn unanswered_by<A>(&self, peer: PeerId, shared: &SharedStore) -> Vec<Message<A>> {
-        let open = self.open.iter().filter(|(_, it)| it.missing.contains(&peer));
-        open.map(|(id, it)| it.request(*id, shared)).collect()
+        let open = self.open.iter().filter(|(_, read)| read.missing.contains(&peer));
+        open.map(|(id, read)| read.request(*id, shared)).collect()
     }
 
     /// Answers the read `id` if it is complete.
     fn check<A: Address>(&mut self, id: u64, view: &View, shared: &SharedStore, env: &mut Env<A>) {
-        if !self.open.get(&id).is_some_and(|it| it.is_complete(view, env.now.mono)) {
+        if !self.open.get(&id).is_some_and(|read| read.is_complete(view, env.now.mono)) {
             return;
         }
+
         env.timers.disarm(Timer::PendingRead(id));
         let Some(read) = self.open.remove(&id) else { return };
         if !read.has_quorum(view) {
             let reason = "too few members for a quorum responded to the read".to_owned();
-            return env
-                .refuse(read.call, MembershipError::Unavailable { backend: self.backend, reason });
+            let error = MembershipError::Unavailable { backend: self.backend, reason };
+            return env.refuse(read.call, error);
         }
+
         let records = read.keys.iter().map(|key| shared.get(key).cloned()).collect();
         env.emit(Output::Answer { call: read.call, answer: Answer::Got(records) });
     }
@@ -202,7 +211,9 @@ pub(super) fn serve(keys: Vec<ScopedKey>, shared: &SharedStore) -> Vec<(ScopedKe
     let mut found = Vec::new();
     while let Some(key) = keys.next() {
         let Some(record) = shared.get(&key) else { continue };
-        if validator(&key, record).is_none_or(|it| keys.peek() != Some(&it)) {
+        let reader_has_record =
+            validator(&key, record).is_some_and(|validator| keys.peek() == Some(&validator));
+        if !reader_has_record {
             found.push((key, record.clone()));
         }
     }

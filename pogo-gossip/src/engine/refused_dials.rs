@@ -90,9 +90,10 @@ impl Refusals {
     pub(super) fn on_connected<A: Address>(&mut self, peer: PeerId, links: &Links<A>) {
         self.disconnected.remove(&peer);
         self.clear_refusal(peer);
+
         let Some(link) = links.to(peer) else { return };
-        let checks = self.checks.iter().filter(|(_, it)| it.missing.contains(&peer));
-        self.outputs.extend(checks.map(|(target, it)| request(link, *target, it.number)));
+        let checks = self.checks.iter().filter(|(_, check)| check.missing.contains(&peer));
+        self.outputs.extend(checks.map(|(target, check)| request(link, *target, check.number)));
     }
 
     /// Handles a failed dial of a live peer that has no link.
@@ -181,27 +182,32 @@ impl Refusals {
     fn on_refused<A: Address>(&mut self, peer: PeerId, topology: &Topology<'_, A>) {
         let Topology { swim, links, .. } = topology;
         self.refused.insert(peer);
+
         // Peers that asked us were refused too, so there is no need to ask them.
         let requesters = self.answer_requesters(peer, false).into_iter();
         let requesters: BTreeSet<PeerId> =
-            requesters.filter_map(|(it, _)| links.peer(it)).collect();
+            requesters.filter_map(|(link, _)| links.peer(link)).collect();
+
         if self.disconnected.remove(&peer) {
             self.outputs.push_back(RefusalOutput::ForgetAcks(peer));
+
             let is_mesh = swim.is_mesh();
-            let may_know = |it: &PeerId| {
-                *it != peer
+            let may_know = |witness: &PeerId| {
+                *witness != peer
                     && !pogo_core::mutant::is_mutated("nobody is asked about a refusal")
-                    && !requesters.contains(it)
-                    && !self.refused.contains(it)
-                    && (is_mesh || links.to(*it).is_some())
+                    && !requesters.contains(witness)
+                    && !self.refused.contains(witness)
+                    && (is_mesh || links.to(*witness).is_some())
             };
             let missing: BTreeSet<PeerId> = swim.live_peers().filter(may_know).collect();
+
             let number = FIRST_WITNESS_PROBE | self.last;
             self.last += 1;
             let witnesses = missing.iter().filter_map(|witness| links.to(*witness));
             self.outputs.extend(witnesses.map(|link| request(link, peer, number)));
             self.checks.insert(peer, WitnessCheck { number, missing });
         }
+
         self.remove_witness(peer);
     }
 
@@ -214,7 +220,8 @@ impl Refusals {
         topology: &Topology<'_, A>,
         dial: impl FnOnce(Target<A>) -> bool,
     ) {
-        let is_reachable = match topology.swim.peer(target).filter(|it| it.life < Life::Dead) {
+        let living = topology.swim.peer(target).filter(|state| state.life < Life::Dead);
+        let is_reachable = match living {
             Some(_) if topology.links.to(target).is_some() => true,
             Some(living) if !self.refused.contains(&target) => {
                 if dial(Target::Peer(living.addr.clone())) {
@@ -224,6 +231,7 @@ impl Refusals {
             }
             Some(_) | None => false,
         };
+
         self.outputs.push_back(reply(link, target, probe, is_reachable));
         self.conclude();
     }

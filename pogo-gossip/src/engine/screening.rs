@@ -33,8 +33,8 @@ impl<A> Screening<A> {
     /// Holds a `Hello` back, and forgets the links that have closed.
     pub(super) fn hold(&mut self, link: LinkId, hello: Hello<A>, is_open: impl Fn(LinkId) -> bool) {
         self.held.insert(link, hello);
-        self.held.retain(|it, _| is_open(*it));
-        self.muted.retain(|it| is_open(*it));
+        self.held.retain(|id, _| is_open(*id));
+        self.muted.retain(|id| is_open(*id));
     }
 
     pub(super) fn is_held(&self, link: LinkId) -> bool {
@@ -60,7 +60,7 @@ impl<A> Screening<A> {
     }
 
     pub(super) fn accept(&mut self, peer: PeerId) {
-        self.refused.retain(|it| *it != peer);
+        self.refused.retain(|refused| *refused != peer);
     }
 
     pub(super) fn is_muted(&self, link: LinkId) -> bool {

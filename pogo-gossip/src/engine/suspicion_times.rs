@@ -26,8 +26,10 @@ impl SuspicionTimes {
             self.since.entry(peer).or_insert(now);
             return None;
         }
+
         let since = self.since.remove(&peer).unwrap_or(now);
-        (life == Life::Dead && before.is_some_and(|it| it < Life::Dead)).then(|| now.since(since))
+        let was_live = before.is_some_and(|before| before < Life::Dead);
+        (life == Life::Dead && was_live).then(|| now.since(since))
     }
 }
 

@@ -38,8 +38,9 @@ impl<'a, A: Address> Topology<'a, A> {
 
     /// Returns the live peers at `addr` that have no link.
     pub(super) fn unlinked_at(&self, addr: &A) -> impl Iterator<Item = PeerId> {
-        let living = self.swim.peers().filter(move |it| it.addr == *addr && it.life < Life::Dead);
-        living.map(|it| it.peer).filter(|peer| self.links.to(*peer).is_none())
+        let living =
+            self.swim.peers().filter(move |state| state.addr == *addr && state.life < Life::Dead);
+        living.map(|state| state.peer).filter(|peer| self.links.to(*peer).is_none())
     }
 
     /// Returns the peers that host voters, if every peer links to them directly.
@@ -49,9 +50,11 @@ impl<'a, A: Address> Topology<'a, A> {
 
     /// Returns whether this peer should maintain a link to `peer`.
     pub(super) fn is_neighbour(&self, peer: PeerId) -> bool {
-        if self.swim.is_mesh() || self.chosen_voters().is_some_and(|it| it.contains(&peer)) {
+        if self.swim.is_mesh() || self.chosen_voters().is_some_and(|voters| voters.contains(&peer))
+        {
             return true;
         }
+
         let me = self.view.me();
         let limit = distance(me, peer);
         let closer = self.swim.live_peers().filter(|other| distance(me, *other) < limit);

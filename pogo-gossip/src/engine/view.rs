@@ -57,7 +57,7 @@ pub(super) struct Announced {
 impl Announced {
     /// Returns the member as the list of voters knows it, if it wants to vote.
     pub(super) fn applicant(&self) -> Option<Applicant> {
-        let candidacy = self.standing.and_then(|it| it.candidacy);
+        let candidacy = self.standing.and_then(|standing| standing.candidacy);
         (candidacy.is_some() || self.info.metadata.role() == Role::Voter)
             .then(|| Applicant { name: self.info.id.name.clone(), candidacy })
     }
@@ -134,13 +134,14 @@ impl View {
 
     pub(super) fn members<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = &'a Announced> {
         let first = (scope.clone(), BootId::from_random(0));
-        self.members.range(first..).take_while(move |((it, _), _)| it == scope).map(|(_, it)| it)
+        let in_scope = self.members.range(first..).take_while(move |((of, _), _)| of == scope);
+        in_scope.map(|(_, member)| member)
     }
 
     /// Iterates over the members on `peer` in any scope, except for clients.
     fn servers_on(&self, peer: PeerId) -> impl Iterator<Item = &MemberInfo> {
-        let members = self.members.values().filter(move |it| it.peer == peer);
-        members.map(|it| &it.info).filter(|it| it.metadata.role() != Role::Client)
+        let members = self.members.values().filter(move |member| member.peer == peer);
+        members.map(|member| &member.info).filter(|info| info.metadata.role() != Role::Client)
     }
 
     /// Returns whether `peer` hosts a member that is not a client, in any scope.
@@ -150,13 +151,13 @@ impl View {
 
     /// Returns whether `peer` hosts such a member that has finished joining.
     pub(super) fn hosts_joined_member(&self, peer: PeerId) -> bool {
-        self.servers_on(peer).any(|it| it.status != MemberStatus::Joining)
+        self.servers_on(peer).any(|info| info.status != MemberStatus::Joining)
     }
 
     /// Returns whether `peer` hosts members, and all their roles satisfy `matches`.
     fn hosts_only(&self, peer: PeerId, matches: impl Fn(Role) -> bool) -> bool {
-        let hosted = self.hosted.get(&peer).filter(|it| !it.is_empty());
-        hosted.is_some_and(|it| it.values().all(|member| matches(member.metadata.role())))
+        let hosted = self.hosted.get(&peer).filter(|members| !members.is_empty());
+        hosted.is_some_and(|members| members.values().all(|member| matches(member.metadata.role())))
     }
 
     pub(super) fn is_client(&self, peer: PeerId) -> bool {
@@ -175,18 +176,23 @@ impl View {
     /// Returns the peer of each voter of `scope` that has finished joining.
     pub(super) fn voter_hosts(&self, scope: &Scope) -> impl Iterator<Item = PeerId> {
         let members = self.members.iter().filter(move |((of, _), _)| of == scope);
-        let votes = |it: &MemberInfo| {
-            it.status != MemberStatus::Joining && it.metadata.role() == Role::Voter
+        let votes = |info: &MemberInfo| {
+            info.status != MemberStatus::Joining && info.metadata.role() == Role::Voter
         };
+
         // A voter may not know yet that it has been replaced.
         let list = self.voter_list(scope);
-        let is_listed = move |it: &Announced| it.applicant().is_some_and(|it| it.votes(list));
-        members.filter(move |(_, it)| votes(&it.info) && is_listed(it)).map(|(_, it)| it.peer)
+        let is_listed = move |member: &Announced| {
+            member.applicant().is_some_and(|applicant| applicant.votes(list))
+        };
+
+        let listed = members.filter(move |(_, member)| votes(&member.info) && is_listed(member));
+        listed.map(|(_, member)| member.peer)
     }
 
     /// Returns whether `peer` hosts a member that votes, or wants to.
     pub(super) fn hosts_applicant(&self, peer: PeerId) -> bool {
-        self.members.values().any(|it| it.peer == peer && it.applicant().is_some())
+        self.members.values().any(|member| member.peer == peer && member.applicant().is_some())
     }
 
     pub(super) fn voter_list(&self, scope: &Scope) -> Option<&VoterList> {
@@ -195,7 +201,8 @@ impl View {
 
     /// Returns a member of any scope that would adopt a list in spite of a seal.
     pub(super) fn member_ignoring_seals(&self) -> Option<&MemberName> {
-        self.members.values().find(|it| !it.enforces_seals).map(|it| &it.info.id.name)
+        let member = self.members.values().find(|member| !member.enforces_seals)?;
+        Some(&member.info.id.name)
     }
 
     /// Replaces the list of `scope`, and returns whether it has changed.
@@ -205,16 +212,17 @@ impl View {
 
     /// Returns the peers that host voters, if the cluster also has non-voters and fewer than `limit` such peers.
     pub(super) fn chosen_voters(&self, limit: usize) -> Option<BTreeSet<PeerId>> {
-        let votes = |it: &&Announced| it.info.metadata.role() == Role::Voter;
-        self.members.values().find(|it| !votes(it))?;
-        let peers: BTreeSet<_> = self.members.values().filter(votes).map(|it| it.peer).collect();
+        let votes = |member: &&Announced| member.info.metadata.role() == Role::Voter;
+        self.members.values().find(|member| !votes(member))?;
+        let peers: BTreeSet<_> =
+            self.members.values().filter(votes).map(|member| member.peer).collect();
         (peers.len() < limit).then_some(peers)
     }
 
     /// Returns the names of the members on `peer`, in all scopes.
     pub(super) fn names_at(&self, peer: PeerId) -> BTreeSet<&str> {
-        let members = self.members.values().filter(|it| it.peer == peer);
-        members.map(|it| it.info.id.name.as_str()).collect()
+        let members = self.members.values().filter(|member| member.peer == peer);
+        members.map(|member| member.info.id.name.as_str()).collect()
     }
 
     pub(super) fn incarnation(&self, scope: &Scope, name: &MemberName) -> Incarnation {
@@ -222,7 +230,7 @@ impl View {
     }
 
     pub(super) fn is_announced(&self, peer: PeerId, scope: &Scope, boot: BootId) -> bool {
-        self.member(scope, boot).is_some_and(|it| it.peer == peer)
+        self.member(scope, boot).is_some_and(|member| member.peer == peer)
     }
 
     pub(super) fn was_seen_alive(&self, peer: PeerId) -> bool {
@@ -236,7 +244,7 @@ impl View {
 
     /// Returns whether `peer` hosted a member that is not a client when it was last visible.
     pub(super) fn had_servers(&self, peer: PeerId) -> bool {
-        self.hosted.get(&peer).is_some_and(|it| !it.is_empty()) && !self.is_client(peer)
+        self.hosted.get(&peer).is_some_and(|members| !members.is_empty()) && !self.is_client(peer)
     }
 
     /// Iterates over the members that `peer` hosted when it was last visible.
@@ -246,20 +254,20 @@ impl View {
 
     /// Returns the newest member that asks for `name` on a visible peer.
     pub(super) fn next_holder(&self, scope: &Scope, name: &MemberName) -> Option<(PeerId, BootId)> {
-        let view = self.hosted.iter().filter(|(peer, _)| self.peers.contains(peer));
-        let hosted = view.flat_map(|(peer, hosted)| hosted.iter().map(move |it| (*peer, it)));
-        let successor =
-            hosted.filter(|(_, ((its, _), info))| its == scope && info.id.name == *name);
-        let successor = successor.max_by_key(|(_, (_, info))| (info.id.incarnation, info.id.boot));
+        let visible = self.hosted.iter().filter(|(peer, _)| self.peers.contains(peer));
+        let hosted =
+            visible.flat_map(|(peer, hosted)| hosted.iter().map(move |entry| (*peer, entry)));
+        let named = hosted.filter(|(_, ((of, _), info))| of == scope && info.id.name == *name);
+        let successor = named.max_by_key(|(_, (_, info))| (info.id.incarnation, info.id.boot));
         successor.map(|(peer, ((_, boot), _))| (peer, *boot))
     }
 
     /// Returns whether the failed `peer` hosted `name`, and all its names have been taken over.
     pub(super) fn is_replaced(&self, peer: PeerId, scope: &Scope, name: &MemberName) -> bool {
         let Some(hosted) = self.hosted.get(&peer) else { return false };
-        let is_named = hosted.iter().any(|((its, _), it)| its == scope && it.id.name == *name);
-        let mut names = hosted.iter().map(|((its, _), it)| (its, &it.id.name));
-        is_named && names.all(|(its, it)| self.holder(its, it).is_some())
+        let is_named = hosted.iter().any(|((of, _), info)| of == scope && info.id.name == *name);
+        let mut names = hosted.iter().map(|((of, _), info)| (of, &info.id.name));
+        is_named && names.all(|(of, hosted_name)| self.holder(of, hosted_name).is_some())
     }
 
     /// Records the owned-record version needed before a peer enters the view. An update with a
@@ -285,7 +293,7 @@ impl View {
         if !self.peers.remove(&peer) {
             return Vec::new();
         }
-        let gone = self.members.iter().filter(|(_, it)| it.peer == peer);
+        let gone = self.members.iter().filter(|(_, member)| member.peer == peer);
         gone.map(|(key, _)| key.clone()).collect()
     }
 

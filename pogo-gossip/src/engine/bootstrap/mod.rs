@@ -111,6 +111,7 @@ impl Bootstrap {
         let Phase::Discovering { since, until } = self.phase else { return Search::Continue };
         let is_alone = topology.swim.is_alone();
         let elapsed = now.since(since);
+
         if elapsed >= REJECTION_GRACE
             && is_alone
             && let Some(reason) = seeds.rejection()
@@ -118,6 +119,7 @@ impl Bootstrap {
             let reason = reason.to_owned();
             return Search::Rejected(MembershipError::Denied { backend: self.backend, reason });
         }
+
         let has_others = seeds.has_unseen() || !is_alone;
         let may_be_alone = self.form == Form::Alone && !has_only_clients;
         let keeps_looking =
@@ -126,6 +128,7 @@ impl Bootstrap {
             log_forming_alone(seeds, has_others);
             return Search::FormAlone;
         }
+
         if is_alone && (has_others || !may_be_alone) {
             self.progress.log_wait_for_seeds(self.form, now);
         }
@@ -200,6 +203,7 @@ impl Bootstrap {
     ) -> bool {
         let Phase::Done { gathering_until } = self.phase else { return false };
         let Topology { swim, links, view } = topology;
+
         let is_mesh = swim.is_mesh();
         let is_read = |peer| links.is_synced_with(peer) && links.has_copied(peer);
         let all_visible =

@@ -10,7 +10,7 @@ use crate::{
     engine::{Form, JOIN_LOG as LOG, LinkId, env::Env, links::Links, timers::Timer},
     message::Message,
     peer::Address,
-    shared_records::SyncMessage,
+    shared_records::{ScopedKey, SyncMessage},
 };
 
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +54,7 @@ impl JoinProgress {
         {
             return;
         }
+
         let otherwise = match form {
             Form::Alone => format!("this member forms a cluster alone after {:?}", self.timeout),
             Form::Never => "with `form=never`, this member waits indefinitely".to_owned(),
@@ -89,6 +90,7 @@ impl Bootstrap {
             }
             Phase::Done { gathering_until } => (gathering_until, self.detection),
         };
+
         *deadline = env.now.mono + timeout;
         env.timers.arm(Timer::Bootstrap, *deadline);
         self.progress.on_data(records, env.now.mono);
@@ -136,8 +138,10 @@ impl Bootstrap {
 
 /// Returns whether `message` belongs to a transfer of existing records.
 fn is_transfer<A>(message: &Message<A>) -> bool {
+    // A peer sends its lists of voters and their seals on every new link, so they show no progress.
+    let is_data = |key: &ScopedKey| !key.is_voter_list() && !key.is_seal();
     message.is_partial_frame()
         || matches!(message, Message::Owned(delta) if delta.more)
         || matches!(message, Message::Sync(SyncMessage::Page { .. }))
-        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if records.iter().any(|(key, _)| !key.is_voter_list() && !key.is_seal()))
+        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if records.iter().any(|(key, _)| is_data(key)))
 }

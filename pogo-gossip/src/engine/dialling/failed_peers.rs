@@ -53,14 +53,14 @@ impl FailedPeers {
 
     /// Removes a peer that returned, left or was forgotten.
     pub(super) fn remove(&mut self, peer: PeerId) {
-        self.recent.retain(|it| *it != peer);
-        self.rotation.retain(|it| it.peer != peer);
+        self.recent.retain(|recent| *recent != peer);
+        self.rotation.retain(|entry| entry.peer != peer);
     }
 
     /// Limits the dial rate of a peer whose records are no longer retained.
     pub(super) fn slow_down(&mut self, peer: PeerId, now: Timestamp) {
-        self.recent.retain(|it| *it != peer);
-        if let Some(entry) = self.rotation.iter_mut().find(|it| it.peer == peer) {
+        self.recent.retain(|recent| *recent != peer);
+        if let Some(entry) = self.rotation.iter_mut().find(|entry| entry.peer == peer) {
             entry.not_before = Some(now);
         }
     }
@@ -85,8 +85,8 @@ impl FailedPeers {
     /// Returns the peers that may be dialled at `now`, with their indexes in the rotation.
     pub(super) fn due(&self, now: Timestamp) -> impl Iterator<Item = (usize, PeerId)> {
         let entries = self.rotation.iter().enumerate();
-        let due = entries.filter(move |(_, it)| it.not_before.is_none_or(|at| at <= now));
-        due.map(|(index, it)| (index, it.peer))
+        let due = entries.filter(move |(_, entry)| entry.not_before.is_none_or(|at| at <= now));
+        due.map(|(index, entry)| (index, entry.peer))
     }
 
     /// Returns whether `addr` is dialled only in rotation, rather than retried with backoff.

@@ -76,10 +76,12 @@ impl<A: Address> Dialler<A> {
         for seed in self.seeds.configured() {
             self.dial(Target::Seed(seed), topology, env);
         }
+
         self.seeds.begin_wait_for_former_peers(within, env);
         for seed in self.seeds.former() {
             self.dial(Target::Seed(seed), topology, env);
         }
+
         self.seeds.schedule_lookup(env);
         self.link_to_all(topology, env);
     }
@@ -90,6 +92,7 @@ impl<A: Address> Dialler<A> {
         if !is_active || !misses_others(swim) {
             return self.seeds.reset_lookup_backoff();
         }
+
         for target in self.seeds.configured().map(Target::Seed) {
             // Respect a pending backoff.
             if !is_scheduled(&target, env) {
@@ -126,7 +129,7 @@ impl<A: Address> Dialler<A> {
     pub(super) fn keep_neighbours(&mut self, topology: &Topology<'_, A>, env: &mut Env<A>) {
         for peer in topology.neighbours() {
             // Respect a pending backoff.
-            if !target_of(peer, topology.swim).is_some_and(|it| is_scheduled(&it, env)) {
+            if !target_of(peer, topology.swim).is_some_and(|target| is_scheduled(&target, env)) {
                 self.link_to(peer, topology, env);
             }
         }
@@ -161,11 +164,13 @@ impl<A: Address> Dialler<A> {
             self.flaps.remove(&peer);
             return self.link_to(peer, topology, env);
         }
+
         let random = env.rng.next_u64();
         let flaps =
             self.flaps.entry(peer).or_insert_with(|| Backoff::new(INITIAL_BACKOFF, longest));
         let is_first = flaps.tries() == 0;
         let pause = flaps.next_delay(random);
+
         if is_first || pogo_core::mutant::is_mutated("flapping link is dialled at once") {
             self.link_to(peer, topology, env);
         } else if let Some(target) = target_of(peer, topology.swim) {
@@ -206,6 +211,7 @@ impl<A: Address> Dialler<A> {
             self.seeds.found(*seed, peer);
             return false;
         }
+
         tracing::debug!(target: LOG, seed, %error, "cannot connect to a seed");
         self.seeds.missed(*seed, error);
         true
@@ -280,6 +286,7 @@ impl<A: Address> Dialler<A> {
     /// Dials the next failed peer that is due and has no retry of its own.
     pub(super) fn dial_next_failed_peer(&mut self, topology: &Topology<'_, A>, env: &mut Env<A>) {
         self.schedule_rotation(topology.swim, env);
+
         let next = self.failed.due(env.now.mono).find_map(|(index, peer)| {
             let target = target_of(peer, topology.swim)?;
             let is_ready = !self.is_pending(&target)
@@ -288,6 +295,7 @@ impl<A: Address> Dialler<A> {
             is_ready.then_some((index, target))
         });
         let Some((index, target)) = next else { return };
+
         self.failed.rotate_past(index, env.now.mono);
         self.dial(target, topology, env);
     }
@@ -327,8 +335,10 @@ impl<A: Address> Dialler<A> {
             Target::Seed(seed) => self.seeds.is_worth_dialling(*seed, swim),
             Target::Peer(addr) => {
                 *addr != swim.me().addr
-                    && swim.peers().any(|it| {
-                        it.addr == *addr && it.life != Life::Left && links.to(it.peer).is_none()
+                    && swim.peers().any(|state| {
+                        state.addr == *addr
+                            && state.life != Life::Left
+                            && links.to(state.peer).is_none()
                     })
             }
         }
@@ -339,6 +349,7 @@ impl<A: Address> Dialler<A> {
         if is_scheduled(&target, env) {
             return;
         }
+
         let delay = match &target {
             Target::Seed(seed) => {
                 let pause = self.next_backoff(target.clone(), Duration::from_secs(1), &mut env.rng);
@@ -371,7 +382,7 @@ fn is_scheduled<A: Address>(target: &Target<A>, env: &Env<A>) -> bool {
 
 /// Returns whether to keep searching. Beyond a full mesh, searching would open too many links.
 fn misses_others<A: Address>(swim: &Swim<A>) -> bool {
-    let misses_one = || swim.peers().any(|it| it.life == Life::Dead);
+    let misses_one = || swim.peers().any(|state| state.life == Life::Dead);
     swim.is_alone()
         || (swim.is_mesh()
             && misses_one()

@@ -89,6 +89,7 @@ impl<A: Address> Links<A> {
     pub(in crate::engine) fn tick(&mut self) -> IdleLinks {
         let share = u32::try_from(self.by_id.len() / KEEPALIVES_PER_TICK).unwrap_or(u32::MAX);
         let timeout = share.max(TICKS_PER_WINDOW - REPLY_TICKS);
+
         let mut found = IdleLinks::default();
         for (id, link) in &mut self.by_id {
             link.idle.tick();

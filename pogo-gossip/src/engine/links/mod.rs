@@ -98,7 +98,7 @@ impl<A: Address> Links<A> {
         if let Some(peer) = link.peer
             && let Some(links) = self.by_peer.get_mut(&peer)
         {
-            links.retain(|it| *it != id);
+            links.retain(|other| *other != id);
             if links.is_empty() {
                 self.by_peer.remove(&peer);
             }
@@ -121,6 +121,7 @@ impl<A: Address> Links<A> {
             !matches!(message, Message::PutAck(_)),
             "a broadcast acknowledgement would bypass the wait for fsync (R3)"
         );
+
         for link in &links {
             self.on_sent(*link, &message);
         }

@@ -133,6 +133,7 @@ impl Pacer {
         if self.in_flight >= WINDOW {
             return None;
         }
+
         (0..3).find_map(|_| {
             self.turn = (self.turn + 1) % 3;
             match self.turn {
@@ -148,12 +149,15 @@ impl Pacer {
         if let (Purpose::Write(id), false) = (purpose, more) {
             self.last_write = self.last_write.max(id);
         }
+
         self.in_flight += bytes;
         self.unprobed += bytes;
         if self.unprobed < PROBE_AFTER {
             return false;
         }
-        let writes = match self.writes.front().map(|it| it.purpose) {
+
+        // The probe must not cover a write that still waits, although a later one has overtaken it.
+        let writes = match self.writes.front().map(|transfer| transfer.purpose) {
             Some(Purpose::Write(waiting)) => self.last_write.min(waiting.saturating_sub(1)),
             Some(Purpose::Reply(_) | Purpose::Forward) | None => self.last_write,
         };
@@ -184,6 +188,7 @@ impl<A: Address> Links<A> {
             }
             is_admitted
         });
+
         if !links.is_empty() {
             let mut parts = parts(all).into_iter().peekable();
             while let Some(records) = parts.next() {
@@ -206,6 +211,7 @@ impl<A: Address> Links<A> {
             let Some(records) = self.take_part(link, &mut transfer, shared, &is_awaited) else {
                 continue;
             };
+
             let purpose = transfer.purpose;
             let more = !transfer.keys.is_empty();
             if let Some(pacer) = self.pacer_mut(link).filter(|_| more) {
@@ -252,7 +258,7 @@ impl<A: Address> Links<A> {
 
     /// Returns when bulk data last arrived from or at `peer`.
     pub(in crate::engine) fn last_progress(&self, peer: PeerId) -> Option<Timestamp> {
-        self.pacers(peer).filter_map(|it| it.progressed).max()
+        self.pacers(peer).filter_map(|pacer| pacer.progressed).max()
     }
 
     /// Like [`last_progress`](Self::last_progress), but only while the write `id` is on its way.
@@ -261,7 +267,10 @@ impl<A: Address> Links<A> {
         peer: PeerId,
         id: u64,
     ) -> Option<Timestamp> {
-        self.pacers(peer).filter(|it| it.delivered < id).filter_map(|it| it.progressed).max()
+        self.pacers(peer)
+            .filter(|pacer| pacer.delivered < id)
+            .filter_map(|pacer| pacer.progressed)
+            .max()
     }
 
     fn send_part(
@@ -280,11 +289,12 @@ impl<A: Address> Links<A> {
             }
         };
         self.send_to_all(links.to_vec(), message, env);
+
         for link in links {
             if let (Purpose::Reply(question), false) = (purpose, more) {
                 self.send(*link, Message::Answered(question), env);
             }
-            if self.pacer_mut(*link).is_some_and(|it| it.on_sent(purpose, bytes, more)) {
+            if self.pacer_mut(*link).is_some_and(|pacer| pacer.on_sent(purpose, bytes, more)) {
                 self.send(*link, Message::Get { question: CREDIT, keys: Vec::new() }, env);
             }
         }
@@ -306,24 +316,28 @@ impl<A: Address> Links<A> {
         };
         let is_reply = matches!(transfer.purpose, Purpose::Reply(_));
         let replied = &mut self.pacer_mut(link)?.replied;
+
         let mut records = Vec::new();
         let mut bytes = 0;
         while let Some((key, stamp)) = transfer.keys.pop_front() {
-            let record = shared.get(&key).filter(|it| is_awaited || it.stamp == stamp);
+            let record = shared.get(&key).filter(|stored| is_awaited || stored.stamp == stamp);
             let Some(record) = record else { continue };
             if is_reply && replied.get(&key) == Some(&record.stamp) {
                 continue;
             }
+
             bytes += record_bytes(&key, record);
             if bytes > PART && !records.is_empty() {
                 transfer.keys.push_front((key, stamp));
                 break;
             }
+
             if is_reply {
                 replied.insert(key.clone(), record.stamp);
             }
             records.push((key, record.clone()));
         }
+
         (transfer.purpose != Purpose::Forward || !records.is_empty()).then_some(records)
     }
 
@@ -343,6 +357,7 @@ pub(in crate::engine) fn parts(records: Vec<(ScopedKey, Record)>) -> Vec<Vec<(Sc
     if records.iter().map(|(key, record)| record_bytes(key, record)).sum::<usize>() <= PART {
         return vec![records];
     }
+
     let mut parts: Vec<Vec<_>> = vec![Vec::new()];
     let mut size = 0;
     for (key, record) in records {

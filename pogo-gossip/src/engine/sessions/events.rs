@@ -85,8 +85,10 @@ impl Sessions {
         gone: &Announced,
         owned: &OwnedStore,
     ) {
-        let joining = self.all.values_mut().filter(|it| it.is_joining());
-        for session in joining.filter(|it| it.scope == *scope && it.boot != gone.info.id.boot) {
+        let joining = self.all.values_mut().filter(|session| session.is_joining());
+        let others =
+            joining.filter(|session| session.scope == *scope && session.boot != gone.info.id.boot);
+        for session in others {
             if session.missed.len() >= MAX_MISSED_FAILURES {
                 session.missed.remove(0);
             }
@@ -106,20 +108,25 @@ impl Sessions {
     ) {
         let Some(session) = self.all.get_mut(&id) else { return };
         let scope = &session.scope;
+
         let mut events = vec![Event::Reset { rolled_back: false }];
-        events.extend(view.members(scope).map(|it| Event::MemberUp(it.info.clone())));
+        events.extend(view.members(scope).map(|member| Event::MemberUp(member.info.clone())));
+
         let records: Vec<(Key, Record)> =
-            shared.in_scope(scope).map(|(k, r)| (k.clone(), r.clone())).collect();
+            shared.in_scope(scope).map(|(key, record)| (key.clone(), record.clone())).collect();
         events.extend(records.chunks(CHUNK).map(|part| Event::Shared(part.to_vec())));
-        for member in view.members(scope).filter(|it| it.info.id.boot != session.boot) {
+
+        for member in view.members(scope).filter(|member| member.info.id.boot != session.boot) {
             let updates = member.published(scope, owned);
             if !updates.is_empty() {
                 events.push(Event::Owned(member.info.id.clone(), updates));
             }
         }
+
         let is_gone = |(member, _): &(MemberId, _)| view.member(scope, member.boot).is_none();
         let missed = mem::take(&mut session.missed).into_iter().filter(is_gone);
         events.extend(missed.map(|(member, updates)| Event::Lost(member, updates)));
+
         events.extend(notices);
         events.push(Event::Synced);
         for event in events {

@@ -127,6 +127,7 @@ impl Sessions {
             return false;
         }
         let Some(announced) = view.member(&session.scope, session.boot) else { return false };
+
         session.state = State::Live(announced.info.clone());
         env.emit(Output::Joined { session: id, me: announced.info.id.clone() });
         true
@@ -145,7 +146,7 @@ impl Sessions {
         id: SessionId,
         env: &mut Env<A>,
     ) -> Option<(Scope, BootId)> {
-        let member = self.live(id).map(|it| (it.scope.clone(), it.boot))?;
+        let member = self.live(id).map(|session| (session.scope.clone(), session.boot))?;
         self.end(id, env);
         Some(member)
     }
@@ -157,7 +158,7 @@ impl Sessions {
         boot: BootId,
         env: &mut Env<A>,
     ) {
-        let former = self.live_in(scope).filter(|(_, it)| *it == boot);
+        let former = self.live_in(scope).filter(|(_, other)| *other == boot);
         let former: Vec<SessionId> = former.map(|(id, _)| id).collect();
         for id in former {
             self.evict(id, env);
@@ -177,6 +178,7 @@ impl Sessions {
             attempt.lose();
             return false;
         }
+
         tracing::info!(target: LOG, session = ?id, "evicted: a newer process has taken this member's name");
         self.evict(id, env);
         true
@@ -197,7 +199,7 @@ impl Sessions {
 
     /// Returns the session `id` if it may make requests.
     pub(super) fn live(&self, id: SessionId) -> Option<&Session> {
-        self.all.get(&id).filter(|it| it.is_live())
+        self.all.get(&id).filter(|session| session.is_live())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -210,23 +212,27 @@ impl Sessions {
 
     /// Returns the sessions that are still joining.
     pub(super) fn joining(&self) -> Vec<SessionId> {
-        self.all.iter().filter(|(_, it)| it.is_joining()).map(|(id, _)| *id).collect()
+        self.all.iter().filter(|(_, session)| session.is_joining()).map(|(id, _)| *id).collect()
     }
 
     /// Returns whether this peer has sessions, and none of them may form a cluster.
     pub(super) fn are_all_clients(&self) -> bool {
-        !self.all.is_empty() && self.all.values().all(|it| it.metadata.role() == Role::Client)
+        !self.all.is_empty()
+            && self.all.values().all(|session| session.metadata.role() == Role::Client)
     }
 
     /// Returns the newest session of a local member that has not ended.
     pub(super) fn of(&self, scope: &Scope, boot: BootId) -> Option<SessionId> {
-        let of = self.all.iter().filter(|(_, it)| !matches!(it.state, State::Ended));
-        of.filter(|(_, it)| it.scope == *scope && it.boot == boot).map(|(id, _)| *id).next_back()
+        let open = self.all.iter().filter(|(_, session)| !matches!(session.state, State::Ended));
+        let of_member = open.filter(|(_, session)| session.scope == *scope && session.boot == boot);
+        of_member.map(|(id, _)| *id).next_back()
     }
 
     fn live_in(&self, scope: &Scope) -> impl Iterator<Item = (SessionId, BootId)> {
-        let live = self.all.iter().filter(move |(_, it)| it.is_live() && it.scope == *scope);
-        live.map(|(id, it)| (*id, it.boot))
+        let sessions = self.all.iter();
+        let live =
+            sessions.filter(move |(_, session)| session.is_live() && session.scope == *scope);
+        live.map(|(id, session)| (*id, session.boot))
     }
 
     fn evict<A: Address>(&mut self, id: SessionId, env: &mut Env<A>) {

@@ -95,6 +95,7 @@ impl Attempt {
         if self.phase == Phase::Published {
             return NamingStep::Wait;
         }
+
         let name = match self.choice.nth(self.suffix) {
             Ok(name) => name,
             Err(error) => return NamingStep::Fail(error.into()),
@@ -102,6 +103,7 @@ impl Attempt {
         if self.phase == Phase::Lost {
             return self.on_conflict(name);
         }
+
         match (status(&name), self.phase) {
             (NameStatus::Free, _) => self.publish(name),
             (NameStatus::Taken, _) => self.on_conflict(name),

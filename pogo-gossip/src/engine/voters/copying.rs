@@ -52,18 +52,20 @@ impl Copying {
         source: &Source,
         is_open: impl Fn(LinkId) -> bool,
     ) -> bool {
-        !self.transfers.get(source).is_some_and(|it| it.is_complete() || is_open(it.link))
+        let transfer = self.transfers.get(source);
+        !transfer.is_some_and(|transfer| transfer.is_complete() || is_open(transfer.link))
     }
 
     pub(in crate::engine) fn add(&mut self, source: Source, transfer: Transfer) {
-        self.transfers.retain(|it, _| it.name != source.name);
+        self.transfers.retain(|known, _| known.name != source.name);
         self.transfers.insert(source, transfer);
     }
 
     pub(super) fn on_reply(&mut self, reply: Reply, matches: impl Fn(&Transfer) -> bool) -> bool {
-        let Some(transfer) = self.transfers.values_mut().find(|it| matches(it)) else {
+        let Some(transfer) = self.transfers.values_mut().find(|transfer| matches(transfer)) else {
             return false;
         };
+
         match reply {
             Reply::ListStored => transfer.write = None,
             Reply::RecordsSent => transfer.dump = None,
@@ -79,13 +81,16 @@ impl Copying {
         sources: &BTreeSet<Source>,
         flushes: &mut Flushes,
     ) -> bool {
-        if !sources.iter().all(|it| self.transfers.get(it).is_some_and(Transfer::is_complete)) {
+        let has_arrived =
+            |source: &Source| self.transfers.get(source).is_some_and(Transfer::is_complete);
+        if !sources.iter().all(has_arrived) {
             return false;
         }
+
         let flush = *self.flush.get_or_insert_with(|| {
             flushes.requested += 1;
             flushes.requested
         });
-        flushes.completed.is_none_or(|it| it >= flush)
+        flushes.completed.is_none_or(|completed| completed >= flush)
     }
 }

@@ -75,8 +75,8 @@ pub(super) struct Voters {
 impl Voters {
     /// Passes a reply to the transfer that `matches`. Returns whether there is one.
     pub(super) fn on_reply(&mut self, reply: Reply, matches: impl Fn(&Transfer) -> bool) -> bool {
-        let mut copies = self.seekers.values_mut().filter_map(|it| it.copying.as_mut());
-        let is_found = copies.any(|it| it.on_reply(reply, &matches));
+        let mut copies = self.seekers.values_mut().filter_map(|seeker| seeker.copying.as_mut());
+        let is_found = copies.any(|copying| copying.on_reply(reply, &matches));
         self.needs_review |= is_found;
         is_found
     }

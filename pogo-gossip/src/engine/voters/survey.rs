@@ -25,20 +25,24 @@ pub(in crate::engine) fn survey(
     let list = view.voter_list(scope);
     let mut cluster =
         Cluster { list: list.cloned(), unix_millis: wall.as_millis(), ..Cluster::default() };
+
     for member in view.members(scope) {
         match member.applicant() {
-            Some(it) if member.info.status == MemberStatus::Draining && !it.votes(list) => {}
-            Some(it) => cluster.applicants.push(it),
+            Some(applicant)
+                if member.info.status == MemberStatus::Draining && !applicant.votes(list) => {}
+            Some(applicant) => cluster.applicants.push(applicant),
             None => drop(cluster.non_voters.insert(member.info.id.name.clone())),
         }
     }
     cluster.applicants.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+
     let listed = list.into_iter().flat_map(VoterList::names);
-    let names = cluster.applicants.iter().map(|it| &it.name).chain(listed);
+    let names = cluster.applicants.iter().map(|applicant| &applicant.name).chain(listed);
     let read = |key| shared.get(&ScopedKey { scope: scope.clone(), key });
-    cluster.forgotten = names.filter(|it| is_forgotten(it, read)).cloned().collect();
+    cluster.forgotten = names.filter(|name| is_forgotten(name, read)).cloned().collect();
+
     cluster.has_state = list.is_none()
-        && cluster.applicants.iter().any(|it| !it.votes(None))
+        && cluster.applicants.iter().any(|applicant| !applicant.votes(None))
         && shared.copy_of(scope).any(|(key, record)| is_quorum_state(&key, &record));
     cluster
 }
@@ -51,10 +55,11 @@ pub(in crate::engine) fn health(
     configured: NonZeroU32,
 ) -> QuorumHealth {
     let list = cluster.list.as_ref();
-    let mut health = QuorumHealth::new(list.map_or(configured, |it| it.size));
+    let mut health = QuorumHealth::new(list.map_or(configured, |list| list.size));
     health.has_list = list.is_some();
     health.names = list.into_iter().flat_map(VoterList::names).cloned().collect();
     health.seal_key = list.map(VoterList::seal_key);
+
     for holder in list.into_iter().flat_map(VoterList::holders) {
         if cluster.forgotten.contains(&holder.name) || cluster.non_voters.contains(&holder.name) {
             continue;
@@ -63,13 +68,16 @@ pub(in crate::engine) fn health(
         let reason = format!("it {state}; restart it, or use `pogo forget` if it is gone for good");
         health.unusable.insert(holder.name.clone(), reason);
     }
-    for applicant in cluster.applicants.iter().filter(|it| !cluster.forgotten.contains(&it.name)) {
+
+    let applicants = cluster.applicants.iter();
+    for applicant in applicants.filter(|applicant| !cluster.forgotten.contains(&applicant.name)) {
         let Some(member) = view.holder(scope, &applicant.name) else { continue };
         let standing = member.standing.unwrap_or_default();
         let votes = applicant.votes(list);
         let is_listed = health.unusable.remove(&applicant.name).is_some() || votes;
         let has_joined = member.info.status != MemberStatus::Joining;
         health.may_have_lost_writes |= standing.may_have_lost_writes;
+
         let reason = match standing.defect {
             Some(Defect::Disk) => "it cannot write to its data directory".to_owned(),
             Some(Defect::Clock) => "its clock is more than a minute ahead".to_owned(),
@@ -85,6 +93,7 @@ pub(in crate::engine) fn health(
                 }
             },
         };
+
         let group = if is_listed { &mut health.unusable } else { &mut health.candidates };
         group.insert(applicant.name.clone(), reason);
     }

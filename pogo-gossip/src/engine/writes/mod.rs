@@ -141,6 +141,7 @@ impl Writes {
         if pogo_core::mutant::is_mutated("write accepted in one's own hands") {
             missing.clear();
         }
+
         let mut acked = BTreeSet::new();
         match &payload {
             Payload::Shared { records, .. } if records.is_empty() => missing.clear(),
@@ -148,19 +149,22 @@ impl Writes {
             // Unchanged records are not resent, so count the earlier acknowledgements.
             Payload::Owned(at) => {
                 (acked, missing) =
-                    missing.into_iter().partition(|it| self.acked_version(*it) >= *at);
+                    missing.into_iter().partition(|peer| self.acked_version(*peer) >= *at);
             }
         }
+
         let progressed = env.now.mono;
-        let for_all =
-            progressed + if payload.has_start_marker() { self.detection } else { WAIT_FOR_ALL };
+        let wait = if payload.has_start_marker() { self.detection } else { WAIT_FOR_ALL };
+        let for_all = progressed + wait;
         let in_memory = BTreeSet::new();
         let mut write =
             Write { waiter, payload, progressed, for_all, missing, acked, in_memory, quorum };
+
         if write.missing.is_empty() && write.has_required_acks(topology.view) {
             let lacks_disks = write.lacks_disks(self.is_disk_failing, topology.view);
             return Begun::Done(write.payload.answer(shared, lacks_disks));
         }
+
         self.last += 1;
         self.open.insert(self.last, write);
         env.timers.arm(Timer::Write(self.last), for_all);
@@ -182,8 +186,9 @@ impl Writes {
     pub(super) fn ack_version(&mut self, peer: PeerId, at: u64) -> Vec<u64> {
         let acked = self.acked.entry(peer).or_default();
         *acked = at.max(*acked);
-        let is_covered = |it: &Write| matches!(it.payload, Payload::Owned(number) if number <= at);
-        self.open.iter().filter(|(_, it)| is_covered(it)).map(|(id, _)| *id).collect()
+        let is_covered =
+            |write: &Write| matches!(write.payload, Payload::Owned(number) if number <= at);
+        self.open.iter().filter(|(_, write)| is_covered(write)).map(|(id, _)| *id).collect()
     }
 
     /// Records that the acknowledgement of a write, which follows, does not cover the peer's disk.
@@ -195,7 +200,8 @@ impl Writes {
 
     /// Restarts the timeouts of writes that have reached `peer`, which may still have to fsync them.
     pub(super) fn note_delivery(&mut self, ids: RangeInclusive<u64>, peer: PeerId, now: Timestamp) {
-        for (_, write) in self.open.range_mut(ids).filter(|(_, it)| it.missing.contains(&peer)) {
+        let delivered = self.open.range_mut(ids);
+        for (_, write) in delivered.filter(|(_, write)| write.missing.contains(&peer)) {
             write.progressed = now;
         }
     }
@@ -204,9 +210,9 @@ impl Writes {
     /// simultaneous failures are all processed first.
     pub(super) fn forget(&mut self, peer: PeerId) {
         self.acked.remove(&peer);
-        let waiting = self.open.iter_mut().filter_map(|(id, it)| {
-            it.acked.remove(&peer);
-            it.missing.remove(&peer).then_some(*id)
+        let waiting = self.open.iter_mut().filter_map(|(id, write)| {
+            write.acked.remove(&peer);
+            write.missing.remove(&peer).then_some(*id)
         });
         self.to_recheck.extend(waiting);
     }
@@ -214,7 +220,7 @@ impl Writes {
     /// Schedules a recheck of the writes that `peer` acknowledged, because its member joined or
     /// became active. If the recheck waited for the next event, the peer could be dead by then.
     pub(super) fn recheck_acked_by(&mut self, peer: PeerId) {
-        let had = self.open.iter().filter(|(_, it)| it.acked.contains(&peer));
+        let had = self.open.iter().filter(|(_, write)| write.acked.contains(&peer));
         self.to_recheck.extend(had.map(|(id, _)| *id));
     }
 
@@ -230,7 +236,8 @@ impl Writes {
         id: u64,
         topology: &Topology<'_, A>,
     ) -> Option<(Vec<LinkId>, Records)> {
-        let write = self.open.get_mut(&id).filter(|it| it.is_lost(topology.view))?;
+        let write = self.open.get_mut(&id).filter(|write| write.is_lost(topology.view))?;
+
         let (known, missing): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
             topology.expected_responders().into_iter().partition(|peer| match write.payload {
                 Payload::Owned(at) => self.acked.get(peer).is_some_and(|acked| *acked >= at),
@@ -239,6 +246,7 @@ impl Writes {
         write.acked.extend(known);
         let added = &missing - &write.missing;
         write.missing = missing;
+
         // Owned records are already pushed over every new link.
         let Payload::Shared { records, .. } = &write.payload else { return None };
         let links = added.iter().filter_map(|peer| topology.links.subscribed(*peer));
@@ -259,17 +267,19 @@ impl Writes {
         let has_required_acks = write.has_required_acks(topology.view);
         let is_everywhere = has_required_acks && write.missing.is_empty();
         let lacks_disks = write.lacks_disks(self.is_disk_failing, topology.view);
+
         let mut timeout = self.detection * 2;
         let mut resolution = None;
         if has_required_acks && write.has_waited_enough(lacks_disks, topology.view, now) {
             let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
             write.quorum = None;
-            resolution =
-                Some(Resolution::Answer(waiter, write.payload.answer(shared, lacks_disks)));
+            let answer = write.payload.answer(shared, lacks_disks);
+            resolution = Some(Resolution::Answer(waiter, answer));
             // Keep tracking an accepted shared write, because slow links may still be delivering it.
             timeout =
                 if write.is_shared() { timeout.max(LEAVE_FLUSH_TIMEOUT) } else { Duration::ZERO };
         }
+
         let mut deadline = write.progressed + timeout;
         if !is_everywhere && deadline <= now {
             deadline =
@@ -281,6 +291,7 @@ impl Writes {
             }
             return Checked { resolution, leaves: Vec::new() };
         }
+
         env.timers.disarm(Timer::Write(id));
         if let Some(write) = self.open.remove(&id)
             && resolution.is_none()
@@ -321,14 +332,14 @@ impl Writes {
     /// Returns whether a caller still waits for the write `id`, or `None` if the write need not be
     /// sent to `peer` any more.
     pub(super) fn is_awaited(&self, id: u64, peer: PeerId) -> Option<bool> {
-        let write = self.open.get(&id).filter(|it| !it.acked.contains(&peer))?;
+        let write = self.open.get(&id).filter(|write| !write.acked.contains(&peer))?;
         Some(write.waiter != Waiter::Nobody)
     }
 
     /// Returns the id and the records of each shared write that `peer` has not acknowledged.
     pub(super) fn unacknowledged_by(&self, peer: PeerId) -> Vec<(u64, Records)> {
-        let missed = self.open.iter().filter(|(_, it)| it.missing.contains(&peer));
-        let batches = missed.filter_map(|(id, it)| match &it.payload {
+        let missed = self.open.iter().filter(|(_, write)| write.missing.contains(&peer));
+        let batches = missed.filter_map(|(id, write)| match &write.payload {
             Payload::Shared { records, .. } => Some((*id, records.clone())),
             Payload::Owned(_) => None,
         });
@@ -340,11 +351,13 @@ impl Writes {
         let Waiter::Call(call) = write.waiter else {
             return Resolution::Answer(write.waiter, write.payload.answer(shared, lacks_disks));
         };
+
         let mut records = match write.payload {
             Payload::Shared { records, .. } => records,
             Payload::Owned(_) => Vec::new(),
         };
         records.retain(|(key, record)| shared.get(key) == Some(record));
+
         let reason = if write.quorum.is_some() { "no quorum" } else { "no other member" };
         let reason = format!("{reason} acknowledged the write in time");
         let error = MembershipError::Ambiguous { backend: self.backend, reason };
@@ -355,8 +368,10 @@ impl Writes {
         if self.leaves.is_empty() {
             return Vec::new();
         }
-        let shared = self.open.iter().find(|(_, it)| it.is_shared()).map(|(id, _)| *id);
-        self.leaves.extract_if(.., |it| shared.is_none_or(|first| first > it.after)).collect()
+        let oldest_shared =
+            self.open.iter().find(|(_, write)| write.is_shared()).map(|(id, _)| *id);
+        let is_ready = |leave: &mut Leave| oldest_shared.is_none_or(|first| first > leave.after);
+        self.leaves.extract_if(.., is_ready).collect()
     }
 }
 
@@ -370,8 +385,10 @@ fn renew<A: Address>(
 ) -> Option<Timestamp> {
     let missing = write.missing.iter();
     let progressed = missing.filter_map(|peer| links.last_progress_of_write(*peer, id)).max()?;
+
     if let (Waiter::Nobody, Payload::Shared { records, .. }) = (write.waiter, &mut write.payload) {
-        records.retain(|(key, old)| shared.get(key).is_some_and(|it| it.stamp == old.stamp));
+        records
+            .retain(|(key, old)| shared.get(key).is_some_and(|stored| stored.stamp == old.stamp));
         if records.is_empty() {
             return None;
         }

@@ -93,10 +93,12 @@ impl Write {
         if self.in_memory.is_empty() && !is_disk_failing {
             return false;
         }
+
         let mut disks = &self.acked - &self.in_memory;
         disks.extend((!is_disk_failing).then_some(view.me()));
         disks.retain(|peer| !view.is_client(*peer));
-        let is_quorum = |it: &Quorum| it.is_hosted_by(view, |peer| disks.contains(&peer));
+
+        let is_quorum = |quorum: &Quorum| quorum.is_hosted_by(view, |peer| disks.contains(&peer));
         let is_durable = self.quorum.as_ref().map_or(!disks.is_empty(), is_quorum);
         !is_durable && self.payload.has_commit()
     }
@@ -108,6 +110,7 @@ impl Write {
             Payload::Owned(_) => self.acked.iter().any(|peer| view.hosts_member(*peer)),
             Payload::Shared { .. } => {
                 let mut copies = self.acked.iter().filter(|peer| view.hosts_joined_member(**peer));
+                // A client's own copy does not count, so its write needs one more.
                 copies.nth(usize::from(view.is_client(view.me()))).is_some()
             }
         }
@@ -123,7 +126,8 @@ impl Write {
 
 impl Payload {
     pub(super) fn has_start_marker(&self) -> bool {
-        let is_spent = |(_, it): &(ScopedKey, Record)| matches!(it.stamp.stage, Stage::Spent(_));
+        let is_spent =
+            |(_, record): &(ScopedKey, Record)| matches!(record.stamp.stage, Stage::Spent(_));
         matches!(self, Self::Shared { records, .. } if records.iter().any(is_spent))
     }
 
@@ -137,9 +141,10 @@ impl Payload {
         match self {
             Self::Owned(_) => Answer::Done,
             Self::Shared { records, outcomes } => {
-                let applied = outcomes.iter_mut().filter(|it| **it == PutOutcome::Applied);
+                let applied =
+                    outcomes.iter_mut().filter(|outcome| **outcome == PutOutcome::Applied);
                 for ((key, record), outcome) in records.iter().zip(applied) {
-                    let current = shared.get(key).filter(|it| is_outranked(record, it));
+                    let current = shared.get(key).filter(|stored| is_outranked(record, stored));
                     if let Some(current) = current {
                         *outcome = PutOutcome::Stale { current: Some(current.clone()) };
                     } else if lacks_disks && is_commit(&key.key, record) {

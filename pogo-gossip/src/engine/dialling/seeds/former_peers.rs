@@ -131,9 +131,11 @@ impl Seeds {
         if self.former.addresses.is_empty() {
             return;
         }
+
         let errors = self.former().filter_map(|seed| self.errors.get(&seed));
-        let errors = errors.filter(|it| **it != DialError::Refused).map(ToString::to_string);
+        let errors = errors.filter(|error| **error != DialError::Refused).map(ToString::to_string);
         let errors = errors.collect::<Vec<_>>().join("; ");
+
         if errors.is_empty() && !self.has_silent_former_peer() {
             tracing::info!(target: LOG, "no former peer is running; forming a single-member cluster");
         } else {
@@ -179,10 +181,12 @@ pub(in crate::engine) fn peers_to_save<A: Address>(swim: &Swim<A>) -> Vec<&A> {
     if swim.is_alone() {
         return Vec::new();
     }
+
     let me = swim.me();
-    let mut peers: Vec<_> = swim.peers().filter(|it| it.addr != me.addr).collect();
-    peers.sort_by_cached_key(|it| (!swim.is_live(it.peer), distance(me.peer, it.peer)));
+    let mut peers: Vec<_> = swim.peers().filter(|state| state.addr != me.addr).collect();
+    peers.sort_by_cached_key(|state| (!swim.is_live(state.peer), distance(me.peer, state.peer)));
+
     let mut seen = std::collections::BTreeSet::new();
-    let addrs = peers.into_iter().map(|it| &it.addr);
+    let addrs = peers.into_iter().map(|state| &state.addr);
     addrs.filter(|addr| seen.insert(*addr)).take(MAX_SAVED).collect()
 }

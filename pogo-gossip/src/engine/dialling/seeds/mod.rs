@@ -111,7 +111,7 @@ impl Seeds {
 
     /// Returns the seeds at which `peer` was the last to respond.
     pub(super) fn leading_to(&self, peer: PeerId) -> Vec<usize> {
-        self.seen.iter().filter(|(_, it)| **it == peer).map(|(seed, _)| *seed).collect()
+        self.seen.iter().filter(|(_, seen)| **seen == peer).map(|(seed, _)| *seed).collect()
     }
 
     /// Returns whether to dial `seed`. A configured seed is dialled unless the peer last reached
