@@ -48,6 +48,7 @@ fn compare(path: &[&str], old: &Value, new: &Value, changes: &mut Vec<Change>) {
     if old == new {
         return;
     }
+
     let keys: BTreeSet<_> =
         [old, new].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     // The entries of a map are listed separately, also if it replaces another type of value.
@@ -63,6 +64,7 @@ fn compare(path: &[&str], old: &Value, new: &Value, changes: &mut Vec<Change>) {
     if !(from.is_null() && to.is_null()) {
         changes.push(Change { field: path.join("."), from, to });
     }
+
     for key in keys {
         let [old, new] = [old, new].map(|value| value.get(key).unwrap_or(&Value::Null));
         compare(&[path, &[key.as_str()]].concat(), old, new, changes);

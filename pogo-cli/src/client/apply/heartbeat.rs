@@ -39,6 +39,7 @@ impl Heartbeat {
             result = work => result,
             never = beat => never,
         };
+
         self.send(client, false).await;
         result
     }

@@ -38,9 +38,11 @@ impl Journal {
         let mut hasher = DefaultHasher::new();
         serde_json::to_vec(specs).unwrap_or_default().hash(&mut hasher);
         let name = format!("pogo/deploy-{:016x}.json", hasher.finish());
+
         let read = |path: PathBuf| {
             let saved: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
-            let is_ours = members.iter().any(|it| saved.members.contains(&it.id.boot.to_string()));
+            let is_ours =
+                members.iter().any(|member| saved.members.contains(&member.id.boot.to_string()));
             is_ours.then_some(Self { path: Some(path), ..saved })
         };
         state_directory().and_then(|directory| read(directory.join(name))).unwrap_or_default()
@@ -56,11 +58,14 @@ impl Journal {
         let change = |id: &ChildId| {
             let entry = self.entries.get(id)?;
             let spec = *specs.get(id)?;
+
             // An entry is obsolete if the child has been changed again since. A service that has exited is not listed.
             let expected = entry.generation.unwrap_or_default().next();
-            let is_current = children
-                .get(id)
-                .map_or_else(|| Role::of(spec) == Role::Service, |it| it.generation == expected);
+            let is_current = children.get(id).map_or_else(
+                || Role::of(spec) == Role::Service,
+                |child| child.generation == expected,
+            );
+
             let previous = entry.previous.clone();
             let applied = Some(spec.clone());
             is_current.then(|| (id.clone(), Change { previous, applied, member: None, set: None }))
@@ -75,6 +80,7 @@ impl Journal {
 }
 
 fn state_directory() -> Option<PathBuf> {
-    let configured = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+    let configured =
+        env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     configured.or_else(|| Some(env::home_dir()?.join(".local/state")))
 }

@@ -48,11 +48,13 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
             code: "needs_upgrade".to_owned(),
         });
     }
+
     let before = cluster.children().await?;
     let unrunnable = cluster.check(&files.specs).await?;
     let specs: Vec<_> = files.specs.iter().collect();
     let report = cluster.apply(&specs, args.apply.dry_run || args.rolling.is_some()).await?;
     let mut plan = Plan::new(&report, &files, unrunnable);
+
     for warning in &plan.warnings {
         note(format_args!("warning: {} cannot run: {}", warning.id, warning.reason));
     }
@@ -64,6 +66,7 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     if args.apply.dry_run {
         plan.preview(&report.previous, &files.specs);
     }
+
     let mut record = Record::new(args);
     if let Some(size) = args.rolling {
         rolling::deploy(&cluster, args, size, &files, report, &mut record, &mut plan).await?;
@@ -80,6 +83,7 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     if waits && plan.dry_run && plan.is_success() {
         plan.failed = preflight::failed_job(&cluster, &finished).await?;
     }
+
     // Print the changes that were made, even if the agent fails during pruning.
     let pruned =
         prune::run(&cluster, &files, &before, args.apply.prune, &mut record, &mut plan).await;
@@ -111,9 +115,11 @@ async fn report_changes(
     let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
     let changes = report.previous.iter().filter_map(|old| {
         let new = *specs.get(&old.id)?;
-        before.get(&old.id).filter(|_| !cluster.keeps_running(old, new)).map(|it| (it, old, new))
+        let child = before.get(&old.id).filter(|_| !cluster.keeps_running(old, new))?;
+        Some((child, old, new))
     });
     scheduled_runs::warn_of_changes(changes, record.is_none());
+
     if let Some(record) = record
         && !(report.created.is_empty() && report.changed.is_empty())
     {
@@ -138,6 +144,7 @@ async fn wait(
         let is_job = args.healthy_for.is_none() && spec.restart == Restart::Temporary;
         watch.add(&spec.id, if is_job { Role::Job } else { Role::of(spec) }, before);
     }
+
     let mut conflicts = Conflicts::new(&files.specs);
     plan.record_outcome(watch.until_healthy(cluster, &mut conflicts).await?);
     if plan.is_success() {
@@ -147,7 +154,8 @@ async fn wait(
 }
 
 fn warn_of_paused(files: &SpecFiles, children: &Children) {
-    let is_paused = |id: &&ChildId| children.get(*id).is_some_and(|it| it.status == Status::Paused);
+    let is_paused =
+        |id: &&ChildId| children.get(*id).is_some_and(|child| child.status == Status::Paused);
     let paused: Vec<_> = files.sources.keys().filter(is_paused).cloned().collect();
     if !paused.is_empty() {
         note(format_args!("warning: paused, so neither started nor checked: {}", names(&paused)));
@@ -162,6 +170,7 @@ fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
             "name a spec file or directory, or - for standard input".to_owned(),
         ));
     }
+
     let files =
         SpecFiles::read(&paths).map_err(|(path, reason)| ClientError::File { path, reason })?;
     for path in &files.empty {
@@ -172,6 +181,7 @@ fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
         }
         note(format_args!("warning: {}: no specs found", path.display()));
     }
+
     for spec in &files.specs {
         if let Err(error) = pogo_http::redaction::check(spec)
             && let Some(source) = files.sources.get(&spec.id)

@@ -60,9 +60,12 @@ impl Plan {
                 ids.sort();
                 ids
             });
+
         let done = report.finished.iter().filter(|id| unchanged.binary_search(id).is_ok());
-        let not_run: BTreeSet<_> = done.chain(report.failed.iter().map(|it| &it.id)).collect();
+        let not_run: BTreeSet<_> =
+            done.chain(report.failed.iter().map(|failure| &failure.id)).collect();
         warnings.retain(|warning| !not_run.contains(&warning.id));
+
         let mut plan = Self { created, changed, unchanged, warnings, ..Self::default() };
         plan.record_failures(report.failed.clone());
         for Unrunnable { id, reason } in &mut plan.warnings {
@@ -81,6 +84,7 @@ impl Plan {
         specs: impl IntoIterator<Item = &'a ChildSpec>,
     ) {
         self.dry_run = true;
+
         let previous: BTreeMap<_, _> = previous.iter().map(|spec| (&spec.id, spec)).collect();
         for spec in specs {
             if let Some(old) = previous.get(&spec.id) {
@@ -91,6 +95,7 @@ impl Plan {
                 self.due_times.insert(spec.id.clone(), times);
             }
         }
+
         for failure in &self.refused {
             self.due_times.remove(&failure.id);
         }
@@ -149,10 +154,11 @@ impl Plan {
 
     /// Records the failed changes and removes them from the lists of successful changes.
     pub(super) fn record_failures(&mut self, failures: Vec<Failure>) {
-        let not_done: BTreeSet<&ChildId> = failures.iter().map(|it| &it.id).collect();
+        let not_done: BTreeSet<&ChildId> = failures.iter().map(|failure| &failure.id).collect();
         for list in [&mut self.created, &mut self.changed, &mut self.stopped] {
             list.retain(|id| !not_done.contains(id));
         }
+
         for failure in failures {
             let list = if is_unknown_outcome(&failure.code) {
                 &mut self.unknown
@@ -170,14 +176,17 @@ impl Plan {
                 .iter()
                 .map(|(id, times)| format!("{id} is next due at {}", times.join(", "))),
         );
+
         let refused = if self.dry_run { "would be refused" } else { "was refused" };
         for (what, failures) in [(refused, &self.refused), ("was not confirmed", &self.unknown)] {
-            lines.extend(failures.iter().map(|it| format!("{} {what}: {}", it.id, it.error)));
+            let line = |failure: &Failure| format!("{} {what}: {}", failure.id, failure.error);
+            lines.extend(failures.iter().map(line));
         }
         let left = if self.dry_run { "would not be" } else { "was not" };
         lines.extend(
             self.not_rolled_back.iter().map(|(id, why)| format!("{id} {left} rolled back: {why}")),
         );
+
         lines.extend(self.failed.iter().flat_map(FailedChild::lines));
         if !self.superseded.is_empty() {
             lines.push(format!(
@@ -192,6 +201,7 @@ impl Plan {
                 names(&self.not_pruned)
             ));
         }
+
         lines.push(self.summary());
         lines.iter().map(|line| printable(line) + "\n").collect()
     }
@@ -209,6 +219,7 @@ impl Plan {
             (self.refused.len(), "refused"),
             (self.unknown.len(), "not confirmed"),
         ];
+
         let counts = always.into_iter().chain(problems.into_iter().filter(|(count, _)| *count > 0));
         let parts: Vec<_> = counts.map(|(count, what)| format!("{count} {what}")).collect();
         parts.join(", ") + if self.dry_run { " (dry run: nothing was changed)" } else { "" }
@@ -217,7 +228,7 @@ impl Plan {
     fn change_lines(&self) -> Vec<String> {
         let would = if self.dry_run { "would be " } else { "" };
         let mut lines = Vec::new();
-        let mut above = None;
+        let mut changes_above = None;
         for (what, ids) in [
             ("created", &self.created),
             ("changed", &self.changed),
@@ -226,13 +237,13 @@ impl Plan {
         ] {
             for id in ids {
                 let changes = self.diffs.get(id).filter(|changes| !changes.is_empty());
-                if changes.is_some() && changes == above {
+                if changes.is_some() && changes == changes_above {
                     lines.push(format!("{id} {would}{what} in the same way"));
                 } else {
                     lines.push(format!("{id} {would}{what}"));
                     lines.extend(changes.into_iter().flatten().map(|change| format!("  {change}")));
                 }
-                above = changes;
+                changes_above = changes;
             }
         }
         lines

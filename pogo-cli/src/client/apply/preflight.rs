@@ -17,8 +17,8 @@ use crate::client::{
 /// Returns a child that the plan creates or changes, although no member can run it.
 pub(super) fn unrunnable(plan: &Plan) -> Option<FailedChild> {
     let is_changed =
-        |id| [&plan.created, &plan.changed].iter().any(|it| it.binary_search(id).is_ok());
-    let warning = plan.warnings.iter().find(|it| is_changed(&it.id))?;
+        |id| [&plan.created, &plan.changed].iter().any(|ids| ids.binary_search(id).is_ok());
+    let warning = plan.warnings.iter().find(|warning| is_changed(&warning.id))?;
     Some(FailedChild::new(&warning.id, "no live member can run the new spec"))
 }
 
@@ -50,6 +50,7 @@ pub(super) async fn refused_in_batches(
             failures.extend(cluster.apply(&[spec], true).await?.failed);
         }
     }
+
     for failure in &mut failures {
         failure.error = format!("{}; {remedy}", failure.error);
     }

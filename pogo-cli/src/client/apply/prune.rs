@@ -34,6 +34,7 @@ pub(super) async fn run(
     // A child that was refused or cannot run may be the replacement of one that would be stopped.
     let is_safe = plan.is_success() && plan.warnings.is_empty();
     let dry_run = plan.dry_run || !is_safe;
+
     let keep: Vec<_> = files.sources.keys().collect();
     let others = || before.values().filter(|child| !files.sources.contains_key(&child.id));
     let surplus = others().filter(|child| {
@@ -42,6 +43,7 @@ pub(super) async fn run(
     let mut ids: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
     // Pruning covers only the deploy's own set, so only a surplus replica can be in another.
     let surplus = if cluster.set.is_none() { ids.clone() } else { BTreeSet::new() };
+
     if all || (cluster.set.is_some() && !ids.is_empty()) {
         let prunable: BTreeSet<_> = cluster.prunable(&keep).await?.into_iter().collect();
         // Without a set, the surplus replicas are stopped even if they are in one.
@@ -52,14 +54,17 @@ pub(super) async fn run(
             ids.extend(prunable);
         }
     }
+
     let is_recorded = !dry_run && !ids.is_empty() && !cluster.is_legacy;
     let changes =
         if is_recorded { changes_of_stop(cluster, &ids, &surplus).await? } else { Changes::new() };
+
     if is_safe && !ids.is_empty() {
         let children = cluster.children().await?;
         scheduled_runs::warn(ids.iter().filter_map(|id| children.get(id)), dry_run);
     }
     let report = cluster.stop(ids.into_iter().collect(), dry_run).await?;
+
     if is_safe && !all {
         warn_of_leftovers(others(), files);
     }
@@ -69,6 +74,7 @@ pub(super) async fn run(
     } else {
         plan.not_pruned = report.stopped;
     }
+
     if is_recorded {
         // A rollback would start a child that was paused.
         let is_stopped = |id: &ChildId| {
@@ -88,12 +94,14 @@ async fn changes_of_stop(
 ) -> Result<Changes, ClientError> {
     let mut specs = cluster.specs().await?;
     specs.retain(|spec| ids.contains(&spec.id));
+
     let surplus: Vec<_> = specs.iter().filter(|spec| surplus.contains(&spec.id)).collect();
     let mut sets = if surplus.is_empty() {
         BTreeMap::new()
     } else {
         cluster.apply(&surplus, true).await?.sets
     };
+
     let change = |spec: ChildSpec| {
         let set = sets.remove(&spec.id);
         (spec.id.clone(), Change { previous: Some(spec), applied: None, member: None, set })
@@ -109,6 +117,7 @@ fn warn_of_leftovers<'a>(others: impl Iterator<Item = &'a ChildInfo>, files: &Sp
         files.replicated.contains(child.id.as_str())
             || child.labels.get(REPLICA_OF).is_some_and(is_single)
     });
+
     let ids: Vec<_> = leftovers.map(|child| child.id.clone()).collect();
     if !ids.is_empty() {
         note(format_args!(

@@ -76,7 +76,7 @@ impl Record {
     /// Takes over the changes that an interrupted deploy of the same files has already made.
     pub(super) fn resume(&mut self, stored: &[Self], specs: &Specs<'_>, report: &Report) {
         let is_same = |record: &&Self| {
-            let mut applied = record.changes.values().filter_map(|it| it.applied.as_ref());
+            let mut applied = record.changes.values().filter_map(|change| change.applied.as_ref());
             !record.finished
                 && applied.all(|spec| specs.get(&spec.id) == Some(&spec))
                 && report
@@ -85,6 +85,7 @@ impl Record {
                     .chain(&report.changed)
                     .all(|id| record.changes.contains_key(id))
         };
+
         for record in stored.iter().filter(is_same) {
             let made = report.unchanged.iter().filter_map(|id| record.changes.get_key_value(id));
             self.changes.extend(made.map(|(id, change)| (id.clone(), change.clone())));
@@ -93,12 +94,14 @@ impl Record {
 
     /// Adds the children that `report` creates or changes. `before` lists the children before that.
     pub(super) fn add(&mut self, specs: &Specs<'_>, report: &Report, before: &Children) {
-        let mut previous: Specs<'_> = report.previous.iter().map(|it| (&it.id, it)).collect();
+        let mut previous: Specs<'_> = report.previous.iter().map(|spec| (&spec.id, spec)).collect();
         for id in &report.finished {
             previous.remove(id);
         }
+
         for id in report.created.iter().chain(&report.changed) {
-            let [previous, applied] = [&previous, specs].map(|it| it.get(id).copied().cloned());
+            let [previous, applied] =
+                [&previous, specs].map(|specs| specs.get(id).copied().cloned());
             let member = before.get(id).and_then(home_of);
             self.changes.insert(id.clone(), Change { previous, applied, member, set: None });
         }
@@ -109,6 +112,7 @@ impl Record {
         if self.changes.is_empty() || cluster.is_legacy {
             return;
         }
+
         let result = self.post(cluster).await;
         if matches!(&result, Err(ClientError::Refused { code, .. }) if code == "too_large") {
             // An empty record keeps `pogo rollback` from undoing an earlier deploy instead.
@@ -116,6 +120,7 @@ impl Record {
             drop(self.post(cluster).await);
             self.changes = changes;
         }
+
         if let Err(error) = result
             && !mem::replace(&mut self.has_warned, true)
         {
@@ -135,12 +140,15 @@ impl Record {
         struct Stored {
             id: u64,
         }
+
         let body = (self.changes.len() <= MAX_CHANGES).then(|| serde_json::to_vec(self));
-        let body = body.transpose().map_err(io::Error::from)?.filter(|it| it.len() <= BODY_BYTES);
+        let body =
+            body.transpose().map_err(io::Error::from)?.filter(|json| json.len() <= BODY_BYTES);
         let body = body.ok_or_else(|| ClientError::Refused {
             error: format!("it changes more than {MAX_CHANGES} children or 16 MiB of specs"),
             code: "too_large".to_owned(),
         })?;
+
         let stored = cluster.client.agent.request::<Stored>(Method::POST, PATH, Some(body.into()));
         self.id = stored.await.map_err(explain_missing_route)?.id;
         self.heartbeat.set_id(self.id);

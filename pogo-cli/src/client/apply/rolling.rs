@@ -48,13 +48,16 @@ pub(super) async fn deploy(
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
     let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
+
     plan.failed = preflight::unrunnable(plan);
     let changes =
-        preview.previous.iter().filter_map(|it| Some((it, *specs.get(&it.id)?))).collect();
+        preview.previous.iter().filter_map(|old| Some((old, *specs.get(&old.id)?))).collect();
     let remedy = "to change the whole group, apply it without --rolling";
     plan.record_failures(preflight::refused_in_batches(cluster, changes, remedy).await?);
+
     let pending = [&plan.created[..], &plan.changed].concat();
     if !plan.dry_run {
+        // Each batch adds its confirmed changes to the plan again.
         plan.created.clear();
         plan.changed.clear();
     }
@@ -62,6 +65,7 @@ pub(super) async fn deploy(
         note("the deploy cannot start; nothing was changed");
         return Ok(());
     }
+
     let changing = pending.iter().filter_map(|id| specs.get(id).copied());
     let healthy_for = args.healthy_for.unwrap_or_else(|| default_healthy_for(changing));
     let times = Times { timeout: args.timeout(), healthy_for };
@@ -77,11 +81,15 @@ pub(super) async fn deploy(
         plan,
         rollback: None,
     };
+
     let heartbeat = deploy.record.heartbeat.clone();
     let work = until_signal(Box::pin(deploy.run(files, preview)));
     let result = heartbeat.during(cluster.client, work).await;
-    let is_rolling_back =
-        deploy.rollback.take().map(|it| deploy.plan.record_rollback(it)).is_some();
+
+    let is_rolling_back = deploy.rollback.is_some();
+    if let Some(rollback) = deploy.rollback.take() {
+        deploy.plan.record_rollback(rollback);
+    }
     if result.is_err() && !deploy.plan.dry_run {
         deploy.explain_interruption(&pending, is_rolling_back);
     }
@@ -121,6 +129,7 @@ impl Deploy<'_> {
             self.plan.unchanged.sort();
             self.plan.record_failures(mem::take(&mut preview.failed));
         }
+
         self.conflicts = Conflicts::new(self.specs.values().copied()).before(&preview);
         match &self.plan.failed {
             Some(FailedChild { id, .. }) if !self.record.changes.contains_key(id) => {
@@ -135,15 +144,18 @@ impl Deploy<'_> {
             None if !self.plan.is_success() => return Ok(()),
             None => {}
         }
+
         let children = self.cluster.children().await?;
         let stages = self.stages(&preview, &children);
         self.watch_healthy(preview.unchanged.iter().chain(&stages.last), &children);
         self.record.add(&self.specs, &preview, &children);
         self.record.save(self.cluster).await;
+
         if !stages.start.is_empty() {
             note(format_args!("starting {}", names(&stages.start)));
             self.apply_and_verify(&stages.start).await?;
         }
+
         let is_blocked = self.replace_in_batches(stages.replace).await?;
         if is_blocked || !self.plan.superseded.is_empty() {
             return Ok(());
@@ -151,6 +163,7 @@ impl Deploy<'_> {
         if !self.plan.is_success() {
             return self.roll_back().await;
         }
+
         if self.apply(&stages.last).await?.is_some() {
             self.finish().await;
         }
@@ -168,11 +181,13 @@ impl Deploy<'_> {
         let stored = Record::all(self.cluster).await.unwrap_or_default();
         self.record.changes = self.journal.changes(&self.specs, &preview.unchanged, children);
         self.record.resume(&stored, &self.specs, preview);
+
         let groups = Groups::new(&self.cluster.specs().await?);
         let siblings = groups.siblings(&preview.changed);
         let is_new = |id: &ChildId| {
-            let mut previous = stored.iter().filter_map(|it| it.changes.get(id)?.previous.as_ref());
-            children.get(id).is_some_and(|it| it.generation != Generation::default().next())
+            let mut previous =
+                stored.iter().filter_map(|record| record.changes.get(id)?.previous.as_ref());
+            children.get(id).is_some_and(|child| child.generation != Generation::default().next())
                 && !previous.any(|spec| self.specs.get(id) == Some(&spec))
         };
         let is_canary = |id: &&ChildId| {
@@ -188,10 +203,12 @@ impl Deploy<'_> {
         if ids.is_empty() {
             return Ok(false);
         }
+
         for id in &ids {
             self.watch.add(id, self.role(id), &children);
         }
         note(format_args!("checking the children that are already up to date: {}", names(&ids)));
+
         let mut conflicts = Conflicts::new(ids.iter().filter_map(|id| self.specs.get(id).copied()));
         loop {
             let outcome = self.watch.until_healthy(self.cluster, &mut conflicts).await?;
@@ -199,6 +216,7 @@ impl Deploy<'_> {
                 self.plan.record_outcome(outcome);
                 return Ok(true);
             };
+
             // These children are no longer up to date, so this deploy will replace them.
             self.watch.retain(|id| changed.binary_search(id).is_err());
             for id in &changed {
@@ -225,6 +243,7 @@ impl Deploy<'_> {
         if !self.plan.is_success() {
             return Ok(());
         }
+
         for (id, spec) in &self.specs {
             if !self.watch.contains(id) {
                 self.watch.add_failing(id, Role::of(spec));
@@ -257,7 +276,7 @@ impl Deploy<'_> {
     }
 
     fn stages(&self, preview: &Report, children: &Children) -> Stages {
-        let previous: Specs<'_> = preview.previous.iter().map(|it| (&it.id, it)).collect();
+        let previous: Specs<'_> = preview.previous.iter().map(|spec| (&spec.id, spec)).collect();
         let mut stages = Stages::default();
         for id in preview.created.iter().chain(&preview.changed) {
             let specs = previous.get(id).zip(self.specs.get(id));
@@ -272,6 +291,7 @@ impl Deploy<'_> {
             };
             stage.push(id.clone());
         }
+
         if self.cluster.set.is_some() {
             // They may still have to join the set.
             stages.last.extend_from_slice(&preview.unchanged);
@@ -290,8 +310,9 @@ impl Deploy<'_> {
             .record
             .changes
             .iter()
-            .filter_map(|(id, it)| Some((id.clone(), it.member.clone()?)));
+            .filter_map(|(id, change)| Some((id.clone(), change.member.clone()?)));
         pacer.homes = homes.collect();
+
         while !remaining.is_empty() && self.plan.is_success() {
             match pacer.next(self.cluster, &mut self.conflicts, &mut remaining).await? {
                 Turn::Batch(batch, before) => {
@@ -329,7 +350,8 @@ impl Deploy<'_> {
         let Some(before) = self.list_unless_superseded().await? else { return Ok(None) };
         let specs: Vec<_> = ids.iter().filter_map(|id| self.specs.get(id).copied()).collect();
         let report = self.cluster.apply_with_retry(&specs).await?;
-        let failed: BTreeSet<_> = report.failed.iter().map(|it| &it.id).collect();
+
+        let failed: BTreeSet<_> = report.failed.iter().map(|failure| &failure.id).collect();
         for id in ids.iter().filter(|id| !failed.contains(id)) {
             self.conflicts.mark_applied(id);
         }
@@ -338,18 +360,20 @@ impl Deploy<'_> {
     }
 
     async fn roll_back(&mut self) -> Result<(), ClientError> {
-        let failed = self.plan.failed.as_ref().map(|it| it.id.clone());
+        let failed = self.plan.failed.as_ref().map(|child| child.id.clone());
         note(
             failed
                 .as_ref()
                 .map_or_else(|| "a change failed".to_owned(), |id| format!("{id} failed")),
         );
+
         if self.list_unless_superseded().await?.is_none() {
             return Ok(());
         }
         if self.record.id == 0 {
             self.record.save(self.cluster).await;
         }
+
         let result = self.rollback.insert(Plan::default());
         Rollback::new(self.cluster, &self.record.changes, self.batch_size, self.times, result)
             .run(failed.as_ref())
@@ -371,6 +395,7 @@ impl Deploy<'_> {
         let changed: BTreeSet<_> = self.plan.created.iter().chain(&self.plan.changed).collect();
         let (done, open): (Vec<_>, Vec<_>) =
             pending.iter().cloned().partition(|id| changed.contains(id));
+
         note(if is_rolling_back {
             "the rollback was interrupted"
         } else {
@@ -383,6 +408,7 @@ impl Deploy<'_> {
                 note(format_args!("{what}: {}", names(&ids)));
             }
         }
+
         let undo =
             if self.record.is_stored() { "run `pogo rollback`" } else { "apply the earlier files" };
         if is_rolling_back {

@@ -88,7 +88,7 @@ impl Groups {
         ids: impl IntoIterator<Item = &'i ChildId>,
     ) -> BTreeSet<&ChildId> {
         let groups: BTreeSet<_> = ids.into_iter().flat_map(|id| self.of(id)).collect();
-        self.0.keys().filter(|id| self.of(id).iter().any(|it| groups.contains(it))).collect()
+        self.0.keys().filter(|id| self.of(id).iter().any(|group| groups.contains(group))).collect()
     }
 
     /// Counts the selected children. One that `children` lacks is broken: neither ready nor disrupted.
@@ -122,6 +122,7 @@ impl Groups {
         let ready = |id: &ChildId| children.get(id).filter(|child| is_ready(child));
         // Among the ready children, stopping those that have crashed before costs the least.
         candidates.sort_by_cached_key(|id| ready(id).map(|child| child.restarts == 0));
+
         let mut tallies = self.tally(children, |_| true);
         let held = self.siblings(broken);
         let mut batch = Vec::new();
@@ -131,11 +132,12 @@ impl Groups {
             if batch.len() >= limits.size && (child.is_some() || !limits.takes_all_down) {
                 break;
             }
+
             let mut groups = self.of(&id).iter().filter_map(|group| tallies.get(group));
             let obstacle = match child {
                 None => None,
                 Some(_) if held.contains(&id) => Some(Obstacle::BrokenSibling),
-                Some(it) if is_in_progress(it) && !limits.interrupts_runs => {
+                Some(child) if is_in_progress(child) && !limits.interrupts_runs => {
                     Some(Obstacle::ScheduledRun)
                 }
                 Some(_) => groups.find_map(Tally::obstacle),
@@ -144,8 +146,10 @@ impl Groups {
                 waiting.push((id, obstacle));
                 continue;
             }
+
+            // The later candidates must see this child as stopped.
             let is_counted =
-                children.get(&id).is_some_and(|it| is_disrupted(it) || is_suspended(it));
+                children.get(&id).is_some_and(|child| is_disrupted(child) || is_suspended(child));
             for group in self.of(&id) {
                 let tally = tallies.entry(group).or_default();
                 tally.ready -= usize::from(child.is_some());
@@ -161,7 +165,7 @@ impl Groups {
         let leaving: BTreeSet<_> = ids.iter().collect();
         let remaining = self.tally(children, |id| !leaving.contains(id));
         let is_needed = |id: &&ChildId| {
-            let lacks_ready = |group| remaining.get(group).is_some_and(|it| it.ready == 0);
+            let lacks_ready = |group| remaining.get(group).is_some_and(|tally| tally.ready == 0);
             children.get(*id).is_some_and(is_ready) && self.of(id).iter().any(lacks_ready)
         };
         ids.iter().filter(is_needed).cloned().collect()

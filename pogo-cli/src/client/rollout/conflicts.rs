@@ -80,22 +80,25 @@ impl<'a> Conflicts<'a> {
         if specs.is_empty() {
             return Ok(Vec::new());
         }
+
         let report = cluster.apply(specs, true).await?;
         let is_foreign = |spec: &ChildSpec| {
             self.alternatives.get(&spec.id).and_then(Option::as_ref) != Some(spec)
         };
         let mut found: Vec<_> =
             report.previous.into_iter().filter(is_foreign).map(|spec| spec.id).collect();
+
         for id in report.created {
             // A finished job that did not come from a list counts as absent, too.
             if self.alternatives.get(&id) != Some(&None)
                 && ending(cluster.client, id.as_str())
                     .await?
-                    .is_none_or(|it| it == Ending::Terminated)
+                    .is_none_or(|ending| ending == Ending::Terminated)
             {
                 found.push(id);
             }
         }
+
         found.sort();
         Ok(found)
     }

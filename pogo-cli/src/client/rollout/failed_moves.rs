@@ -53,13 +53,17 @@ pub(crate) async fn may_move_back(
     let Ok(explanation) = cluster.get::<Explanation>(&format!("{path}/explain")).await else {
         return false;
     };
+
     let has_attempts_left =
         child.restarts <= ATTEMPTS && !matches!(child.status, Status::Quarantined { .. });
-    let can_return =
-        explanation.order.iter().any(|it| it != member && home.is_none_or(|home| home == it));
+    let can_return = explanation
+        .order
+        .iter()
+        .any(|other| other != member && home.is_none_or(|home| home == other));
     // The move and its return may both lie between two polls.
     let has_returned = !explanation.rejected.is_empty()
         && matches!(child.status, Status::Starting | Status::Running);
+
     is_moving(child)
         || ((can_return || has_returned) && has_attempts_left)
         || explanation.rejected.iter().any(|(name, _)| name == member)

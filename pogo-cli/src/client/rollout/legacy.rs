@@ -38,8 +38,10 @@ pub(super) async fn apply(
     if dry_run {
         batch.append(&mut changed);
     }
+
     let path = if dry_run { "/v1/children?dry_run=true" } else { "/v1/children" };
     report.failed = cluster.post_batch(path, &batch).await?;
+
     for spec in changed {
         let body = serde_json::to_vec(spec).map_err(io::Error::from)?.into();
         report
@@ -50,7 +52,8 @@ pub(super) async fn apply(
 }
 
 fn compare(specs: &[&ChildSpec], present: Vec<ChildSpec>) -> Report {
-    let mut present: BTreeMap<_, _> = present.into_iter().map(|it| (it.id.clone(), it)).collect();
+    let mut present: BTreeMap<_, _> =
+        present.into_iter().map(|spec| (spec.id.clone(), spec)).collect();
     let mut report = Report::default();
     for spec in specs {
         let list = match present.remove(&spec.id) {
@@ -72,7 +75,11 @@ pub(super) async fn others(
     keep: &[&ChildId],
 ) -> Result<Vec<ChildId>, ClientError> {
     let present = cluster.specs().await?;
-    Ok(present.into_iter().map(|it| it.id).filter(|id| keep.binary_search(&id).is_err()).collect())
+    Ok(present
+        .into_iter()
+        .map(|spec| spec.id)
+        .filter(|id| keep.binary_search(&id).is_err())
+        .collect())
 }
 
 pub(super) async fn stop(

@@ -84,6 +84,7 @@ impl Pacer {
         let groups = Groups::new(&cluster.specs().await?);
         let began = Instant::now();
         let mut reported = None;
+
         loop {
             let polled = Instant::now();
             let listed = cluster.children().await?;
@@ -91,11 +92,13 @@ impl Pacer {
             if !superseded.is_empty() {
                 return Ok(Turn::Superseded(superseded));
             }
+
             let is_late = polled - began >= self.times.timeout;
             if !is_late && self.awaits_move(cluster, remaining, &listed, polled).await {
                 pause_after(polled).await;
                 continue;
             }
+
             let children = self.discount(listed.clone(), polled, is_late);
             let limits = Limits { interrupts_runs: is_late, ..self.limits };
             let (batch, waiting) =
@@ -109,8 +112,9 @@ impl Pacer {
             if is_late {
                 return Ok(Turn::Blocked(waiting));
             }
+
             if let Some(first) =
-                waiting.into_iter().next().filter(|it| reported.as_ref() != Some(it))
+                waiting.into_iter().next().filter(|first| reported.as_ref() != Some(first))
             {
                 match reported.insert(first) {
                     (id, Obstacle::ScheduledRun) => {
@@ -147,16 +151,19 @@ impl Pacer {
     /// Removes the failing and the overdue children, which then count as broken.
     fn discount(&mut self, mut children: Children, now: Instant, is_late: bool) -> Children {
         self.failing.retain(|id, ready_since| {
-            let ready = children.get(id).filter(|it| is_ready(it)).map(|it| it.restarts);
+            let ready =
+                children.get(id).filter(|child| is_ready(child)).map(|child| child.restarts);
             let since = ready_since.filter(|(_, restarts)| Some(*restarts) == ready);
             *ready_since = since.or_else(|| Some((now, ready?)));
             since.is_none_or(|(since, _)| now - since < self.times.healthy_for)
         });
         self.broken.retain(|id| self.failing.contains_key(id));
+
         if is_late {
-            self.overdue
-                .extend(children.values().filter(|it| is_disrupted(it)).map(|it| it.id.clone()));
+            let disrupted = children.values().filter(|child| is_disrupted(child));
+            self.overdue.extend(disrupted.map(|child| child.id.clone()));
         }
+
         children.retain(|id, child| {
             let is_overdue = self.overdue.contains(id) && is_disrupted(child);
             is_suspended(child) || !(is_overdue || self.failing.contains_key(id))

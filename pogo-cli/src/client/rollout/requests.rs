@@ -20,7 +20,7 @@ impl Cluster<'_> {
     pub(crate) fn keeps_running(&self, old: &ChildSpec, new: &ChildSpec) -> bool {
         let mut relabelled = old.clone();
         relabelled.labels.clone_from(&new.labels);
-        relabelled == *new && !self.members.iter().any(|it| it.features.is_empty())
+        relabelled == *new && !self.members.iter().any(|member| member.features.is_empty())
     }
 
     /// Returns the specs that no live member can run. Invalid specs are left to [`Self::apply`].
@@ -49,8 +49,10 @@ impl Cluster<'_> {
         if specs.is_empty() && self.set.is_none() {
             return Ok(Report::default());
         }
+
         let specs: Vec<_> = specs.iter().map(|spec| spec.without_defaults()).collect();
         let lists = text::in_bodies_of(text::BODY_BYTES - OPEN.len() - 1, &specs, false);
+
         let mut all = Report::default();
         for list in lists.map_err(io::Error::other)? {
             let part = self
@@ -73,9 +75,13 @@ impl Cluster<'_> {
         specs: &[&ChildSpec],
     ) -> Result<Report, ClientError> {
         let mut report = self.apply(specs, false).await?;
-        if report.failed.iter().any(|it| it.code == "unavailable" || is_unknown_outcome(&it.code)) {
+        if report
+            .failed
+            .iter()
+            .any(|failure| failure.code == "unavailable" || is_unknown_outcome(&failure.code))
+        {
             let retried = mem::replace(&mut report.failed, self.apply(specs, false).await?.failed);
-            report.changed.extend(retried.into_iter().map(|it| it.id));
+            report.changed.extend(retried.into_iter().map(|failure| failure.id));
         }
         Ok(report)
     }
@@ -101,6 +107,7 @@ impl Cluster<'_> {
         } else {
             self.post_batch("/v1/stop", &stopped).await?
         };
+
         failed.retain(|failure| failure.code != "not_found");
         Ok(Report { stopped, failed, ..Report::default() })
     }

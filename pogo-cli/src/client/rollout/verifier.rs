@@ -34,6 +34,7 @@ impl<'a> Verifier<'a> {
         ids: &[String],
     ) -> Result<Option<Self>, ClientError> {
         let Some(timeout) = options.wait else { return Ok(None) };
+
         let cluster = Cluster::connect(client, None).await?;
         if cluster.is_legacy {
             let error =
@@ -43,6 +44,7 @@ impl<'a> Verifier<'a> {
                 code: "needs_upgrade".to_owned(),
             });
         }
+
         let healthy_for = match options.healthy_for {
             Some(time) => time,
             None if options.rolling.is_none() => WAIT_HEALTHY_FOR,
@@ -55,11 +57,14 @@ impl<'a> Verifier<'a> {
             }
         };
         let times = Times { timeout, healthy_for };
+
         let mut pacer = options.rolling.map(|size| Pacer::new(size, times));
         if let Some(pacer) = &mut pacer {
             let children = cluster.children().await?.into_values();
-            pacer.homes = children.filter_map(|it| Some((it.id.clone(), home_of(&it)?))).collect();
+            pacer.homes =
+                children.filter_map(|child| Some((child.id.clone(), home_of(&child)?))).collect();
         }
+
         Ok(Some(Self {
             cluster,
             options,
@@ -82,6 +87,7 @@ impl<'a> Verifier<'a> {
             }
             return Ok(std::mem::take(remaining));
         };
+
         let mut ids = remaining.iter().map(|id| id.parse()).collect::<Result<Vec<ChildId>, _>>()?;
         match pacer.next(&self.cluster, &mut Conflicts::default(), &mut ids).await? {
             Turn::Batch(batch, before) => {
@@ -118,6 +124,7 @@ impl<'a> Verifier<'a> {
             };
             self.watch.add(&id, role, &self.before);
         }
+
         match self.watch.until_healthy(&self.cluster, &mut Conflicts::default()).await? {
             Outcome::Failed(child) => Err(ClientError::Ended(child.lines().join("\n"))),
             Outcome::Healthy | Outcome::Superseded(_) => Ok(()),

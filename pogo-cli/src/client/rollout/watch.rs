@@ -65,10 +65,15 @@ impl FailedChild {
         struct Line {
             text: String,
         }
+
         let path = format!("{}/logs?lines={OUTPUT_LINES}", path_of(id.as_str())?);
         // Only programs have output, and its absence must not prevent a rollback.
         let lines: Vec<Line> = cluster.get(&path).await.unwrap_or_default();
-        Ok(Self { id: id.clone(), reason, output: lines.into_iter().map(|it| it.text).collect() })
+        Ok(Self {
+            id: id.clone(),
+            reason,
+            output: lines.into_iter().map(|line| line.text).collect(),
+        })
     }
 }
 
@@ -175,11 +180,13 @@ impl Watch {
             let polled = Instant::now();
             let mut healthy = 0;
             let mut obstacle = None;
+
             let listed = cluster.children().await?;
             let superseded = conflicts.find_new(cluster, &listed).await?;
             if !superseded.is_empty() {
                 return Ok(Outcome::Superseded(superseded));
             }
+
             for (id, condition) in self.observe(cluster, &listed, polled).await? {
                 let reason = match condition {
                     Condition::Failed(reason) => reason,
@@ -196,16 +203,20 @@ impl Watch {
                         continue;
                     }
                 };
+
+                // Another command's change may have caused the failure.
                 let superseded = conflicts.find_all(cluster).await?;
                 if !superseded.is_empty() {
                     return Ok(Outcome::Superseded(superseded));
                 }
                 return FailedChild::with_output(cluster, &id, reason).await.map(Outcome::Failed);
             }
+
             let total = self.children.len();
             if healthy == total {
                 return Ok(Outcome::Healthy);
             }
+
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 reported = Instant::now();
                 let time = format_duration(self.healthy_for);
@@ -234,12 +245,14 @@ impl Watch {
                     None => tracker.observe_ending(ending(cluster.client, id.as_str()).await?),
                 },
             };
+
             if let (Condition::Failed(reason), Some(child)) = (&condition, listed.get(id))
                 && may_move_back(cluster, child, tracker.home.as_ref()).await
             {
                 condition =
                     Condition::Waiting(format!("it fails on its member and may move: {reason}"));
             }
+
             if matches!(condition, Condition::Healthy(time) if time >= self.healthy_for) {
                 tracker.may_pause = true;
             }
@@ -254,7 +267,7 @@ async fn find_row(cluster: &Cluster<'_>, id: &ChildId) -> Option<ChildInfo> {
     let (kind, _) = id.as_str().split_once('/')?;
     let shards = pogo_core::shard::shard_kind(kind).ok()?;
 
-    cluster.members.iter().find(|it| it.kinds.contains(&shards))?;
+    cluster.members.iter().find(|member| member.kinds.contains(&shards))?;
     find(cluster.client, id.as_str()).await.ok()
 }
 
@@ -287,6 +300,7 @@ impl Tracker {
     fn observe(&mut self, child: &ChildInfo, now: Instant) -> Condition {
         let healthy_since = self.healthy_since.take();
         self.home = self.home.take().or_else(|| child.member.clone());
+
         if child.status == Status::Paused && !self.may_pause {
             return Condition::Failed("it was paused before it had stayed healthy".to_owned());
         }
@@ -301,6 +315,7 @@ impl Tracker {
         {
             return Condition::Failed(last.clone());
         }
+
         // A move or failover is not the child's failure, but its time starts again.
         let before =
             self.instance.take().filter(|(member, _)| Some(member) == child.member.as_ref());
@@ -313,6 +328,7 @@ impl Tracker {
                 Condition::Failed(reason)
             };
         }
+
         if !is_healthy(child) {
             self.may_pause &= child.status != Status::Running;
             return Condition::Waiting(
@@ -322,15 +338,17 @@ impl Tracker {
         if self.role == Role::Job {
             return Condition::Waiting("the job has not finished yet".to_owned());
         }
-        Condition::Healthy(
-            now - *self.healthy_since.insert(before.and(healthy_since).unwrap_or(now)),
-        )
+
+        let since = before.and(healthy_since).unwrap_or(now);
+        self.healthy_since = Some(since);
+        Condition::Healthy(now - since)
     }
 
     fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
         self.instance = None;
         self.healthy_since = None;
         self.has_completed = ending == Some(Ending::Completed) && self.role != Role::Service;
+
         match ending {
             Some(Ending::Completed) if self.role == Role::Service => Condition::Failed(
                 "it exited with status 0, but a program with a health check must keep running"

@@ -87,6 +87,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let cluster = Cluster { set: record.set.as_deref(), ..cluster };
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.id);
     note(format_args!("the deploy to undo is that of {}", rfc3339(time)));
+
     let times = Times {
         timeout: args.wait.unwrap_or(DEFAULT_TIMEOUT),
         healthy_for: args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR),
@@ -99,6 +100,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
         client.show(&plan, Plan::to_text)?;
         return Ok(Answered::Refused);
     }
+
     if !args.dry_run {
         record.heartbeat.set_id(record.id);
     }
@@ -110,6 +112,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
             plan.progress()
         ));
     }
+
     result?;
     client.show(&plan, Plan::to_text)?;
     Ok(if plan.is_success() { Answered::Done } else { Answered::Refused })
@@ -119,8 +122,9 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
 fn choose(records: Vec<Record>, name: Option<&str>) -> Result<Record, ClientError> {
     let is_named = |change: &Change, name: &str| {
         let mut specs = change.previous.iter().chain(&change.applied);
-        specs.any(|it| {
-            it.id.as_str() == name || it.labels.get(REPLICA_OF).is_some_and(|it| it == name)
+        specs.any(|spec| {
+            spec.id.as_str() == name
+                || spec.labels.get(REPLICA_OF).is_some_and(|group| group == name)
         })
     };
     let select = |mut record: Record| {
@@ -128,6 +132,7 @@ fn choose(records: Vec<Record>, name: Option<&str>) -> Result<Record, ClientErro
         record.changes.retain(|_, change| is_named(change, name));
         (!record.changes.is_empty()).then_some(record)
     };
+
     let problem = match (records.into_iter().find_map(select), name) {
         (Some(record), _) if !record.changes.is_empty() => return Ok(record),
         (Some(_), _) => "the latest deploy was too large to record".to_owned(),
@@ -149,11 +154,13 @@ impl Rollback<'_> {
         if args.name.is_some() || args.stop_created || record.changed_since.is_empty() {
             return Ok(false);
         }
+
         let survey = Survey::take(self.cluster, self.changes).await?;
         let created = survey.with(Step::Stop);
         if created.is_empty() {
             return Ok(false);
         }
+
         note(format_args!(
             "a rollback cannot undo what was replaced or stopped after that deploy: {}",
             names(&record.changed_since)
@@ -167,6 +174,7 @@ impl Rollback<'_> {
              to do that, run `pogo rollback --stop-created`",
             names(&created)
         ));
+
         self.preview(&survey, args.at_once);
         self.plan.dry_run = true;
         Ok(true)
@@ -178,11 +186,13 @@ impl Rollback<'_> {
         if survey.steps.values().all(|step| *step == Step::Done) && self.plan.is_success() {
             note("nothing is left to roll back; to go back further, apply the earlier files");
         }
+
         if !args.at_once {
             let ids = survey.with(Step::Restore);
             let changes = ids.iter().filter_map(|id| self.changes.get(id));
-            let specs =
-                changes.filter_map(|it| it.applied.as_ref().zip(it.previous.as_ref())).collect();
+            let specs = changes
+                .filter_map(|change| change.applied.as_ref().zip(change.previous.as_ref()))
+                .collect();
             let refused = preflight::refused_in_batches(
                 self.cluster,
                 specs,
@@ -195,13 +205,15 @@ impl Rollback<'_> {
                 return Ok(());
             }
         }
+
         if args.dry_run {
             self.preview(&survey, args.at_once);
             return Ok(());
         }
+
         if args.at_once {
             self.stop(survey.with(Step::Stop), &survey.children).await?;
-            let ids = [Step::Recreate, Step::Restore, Step::Update].map(|it| survey.with(it));
+            let ids = [Step::Recreate, Step::Restore, Step::Update].map(|step| survey.with(step));
             self.restore(&ids.concat(), &survey.children).await?;
         } else {
             self.run(None).await?;
@@ -213,9 +225,11 @@ impl Rollback<'_> {
         self.plan.created = survey.with(Step::Recreate);
         self.plan.changed = [survey.with(Step::Restore), survey.with(Step::Update)].concat();
         self.plan.stopped = survey.with(Step::Stop);
+
         let changes = self.plan.changed.iter().filter_map(|id| self.changes.get(id));
-        let current: Vec<_> = changes.filter_map(|it| it.applied.clone()).collect();
+        let current: Vec<_> = changes.filter_map(|change| change.applied.clone()).collect();
         self.plan.preview(&current, self.previous(&self.plan.changed));
+
         let restarted = if at_once { survey.with(Step::Restore) } else { Vec::new() };
         let ids = self.plan.stopped.iter().chain(&restarted);
         scheduled_runs::warn(ids.filter_map(|id| survey.children.get(id)), true);
@@ -227,6 +241,7 @@ impl Rollback<'_> {
         if !self.plan.is_success() {
             return Ok(());
         }
+
         let ids = [&self.plan.created[..], &self.plan.changed, &self.plan.unchanged].concat();
         let specs = self.previous(&ids);
         let children = self.cluster.children().await?;
@@ -237,6 +252,7 @@ impl Rollback<'_> {
                 self.watch.add_failing(&spec.id, Role::of(spec));
             }
         }
+
         let mut conflicts = Conflicts::new(specs);
         self.plan.record_outcome(self.watch.until_healthy(self.cluster, &mut conflicts).await?);
         if self.plan.is_success() {

@@ -49,12 +49,14 @@ impl<'a> Rollback<'a> {
         times: Times,
         plan: &'a mut Plan,
     ) -> Self {
-        let mut conflicts = Conflicts::new(changes.values().filter_map(|it| it.previous.as_ref()));
+        let mut conflicts =
+            Conflicts::new(changes.values().filter_map(|change| change.previous.as_ref()));
         let mut pacer = Pacer::for_rollback(size, times);
         for (id, change) in changes {
             conflicts.allow(id, change.applied.clone());
             pacer.homes.extend(change.member.clone().map(|member| (id.clone(), member)));
         }
+
         Self {
             cluster,
             changes,
@@ -71,6 +73,7 @@ impl<'a> Rollback<'a> {
         if let Some(id) = failed {
             self.pacer.mark_failing(id, false);
         }
+
         // A deploy that is still running can replace another batch before it notices the rollback.
         for _ in 0..2 {
             let survey = self.survey().await?;
@@ -97,6 +100,7 @@ impl<'a> Rollback<'a> {
         for id in survey.with(Step::SkipForeign) {
             self.give_up(&id, "another command has changed or stopped it since the deploy");
         }
+
         let jobs = survey.with(Step::SkipJob);
         for id in &jobs {
             self.conflicts.ignore(id);
@@ -108,14 +112,19 @@ impl<'a> Rollback<'a> {
                 names(&jobs)
             ));
         }
+
         // A child that is down loses nothing if its previous spec has to wait for a member.
         let mut ids = survey.with(Step::Restore);
         ids.retain(|id| survey.children.get(id).is_some_and(is_ready));
         ids.extend(survey.with(Step::Recreate));
         let specs: Vec<_> = self.previous(&ids).into_iter().cloned().collect();
-        for it in self.cluster.check(&specs).await? {
-            self.give_up(&it.id, &format!("its previous spec cannot run: {}", it.reason));
+        for unrunnable in self.cluster.check(&specs).await? {
+            self.give_up(
+                &unrunnable.id,
+                &format!("its previous spec cannot run: {}", unrunnable.reason),
+            );
         }
+
         survey.steps.retain(|id, _| !self.handled.contains_key(id));
         Ok(survey)
     }
@@ -150,12 +159,14 @@ impl<'a> Rollback<'a> {
         if batch.is_empty() {
             return Ok(());
         }
+
         note(format_args!("rolling back {}", names(batch)));
         scheduled_runs::warn(batch.iter().filter_map(|id| before.get(id)), false);
         for spec in self.write(batch).await? {
             self.handled.insert(spec.id.clone(), before.get(&spec.id).is_some_and(is_ready));
             self.watch.add(&spec.id, Role::of(spec), before);
         }
+
         let began = Instant::now();
         while !self.is_superseded() {
             match self.watch.until_healthy_since(began, self.cluster, &mut self.conflicts).await? {
@@ -180,17 +191,20 @@ impl<'a> Rollback<'a> {
         if ids.is_empty() || !self.is_still_in_charge().await? {
             return Ok(Vec::new());
         }
+
         let mut by_set: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for change in ids.iter().filter_map(|id| self.changes.get(id)) {
             by_set.entry(change.set.as_deref()).or_default().extend(&change.previous);
         }
+
         let mut stored = Vec::new();
         for (set, specs) in by_set {
             let report = self.apply_in(set, &specs).await?;
-            let failed: BTreeSet<_> = report.failed.iter().map(|it| &it.id).collect();
+            let failed: BTreeSet<_> = report.failed.iter().map(|failure| &failure.id).collect();
             stored.extend(specs.into_iter().filter(|spec| !failed.contains(&spec.id)));
             self.plan.record_changes(report);
         }
+
         self.handled.extend(ids.iter().map(|id| (id.clone(), false)));
         for spec in &stored {
             self.conflicts.mark_applied(&spec.id);
@@ -229,11 +243,12 @@ impl<'a> Rollback<'a> {
     /// Stops the children that the deploy has created, except ready ones that still serve in place of others. Those are
     /// given up if this is the last attempt.
     async fn stop_created(&mut self, is_last: bool) -> Result<(), ClientError> {
-        if self.changes.values().all(|it| it.previous.is_some())
+        if self.changes.values().all(|change| change.previous.is_some())
             || !self.is_still_in_charge().await?
         {
             return Ok(());
         }
+
         let mut survey = Survey::take(self.cluster, self.changes).await?;
         let mut ids = survey.with(Step::Stop);
         ids.retain(|id| !self.handled.contains_key(id));
@@ -242,6 +257,7 @@ impl<'a> Rollback<'a> {
                 survey.children.remove(&id);
             }
         }
+
         let mut needed = survey.groups.needed(&ids, &survey.children);
         // A created child may be the replacement of a pruned one that has not come back.
         if !survey.with(Step::Recreate).is_empty() {
@@ -249,6 +265,7 @@ impl<'a> Rollback<'a> {
                 ids.iter().filter(|id| survey.children.get(*id).is_some_and(is_ready)).cloned(),
             );
         }
+
         ids.retain(|id| !needed.contains(id));
         for id in needed.iter().filter(|_| is_last) {
             self.give_up(id, "the children from before the deploy are not ready to replace it");

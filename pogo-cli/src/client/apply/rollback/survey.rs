@@ -49,22 +49,25 @@ impl Survey {
         let specs = cluster.specs().await?;
         let children = cluster.children().await?;
         let stored: BTreeMap<_, _> = specs.iter().map(|spec| (&spec.id, spec)).collect();
+
         let mut steps = BTreeMap::new();
         for (id, change) in changes {
             let current = stored.get(id).copied();
             let child = children.get(id);
+
             let may_finish = change
                 .previous
                 .iter()
                 .chain(&change.applied)
-                .any(|it| it.restart != Restart::Permanent);
+                .any(|spec| spec.restart != Restart::Permanent);
             let has_finished = match current {
                 Some(spec) => is_finishing(spec, child),
                 None if may_finish => ending(cluster.client, id.as_str())
                     .await?
-                    .is_some_and(|it| it != Ending::Terminated),
+                    .is_some_and(|ending| ending != Ending::Terminated),
                 None => false,
             };
+
             let keeps_running =
                 current.zip(change.previous.as_ref()).is_some_and(|(current, previous)| {
                     child.is_some_and(is_suspended) || cluster.keeps_running(current, previous)
@@ -75,18 +78,23 @@ impl Survey {
                 if step == Step::Restore && keeps_running { Step::Update } else { step },
             );
         }
+
         Ok(Self { steps, children, groups: Groups::new(&specs) })
     }
 
     pub(super) fn with(&self, step: Step) -> Vec<ChildId> {
-        self.steps.iter().filter(|(_, it)| **it == step).map(|(id, _)| id.clone()).collect()
+        self.steps
+            .iter()
+            .filter(|(_, planned)| **planned == step)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 }
 
 /// A job that has completed is listed as stopping until its completion is stored.
 fn is_finishing(spec: &ChildSpec, child: Option<&ChildInfo>) -> bool {
     spec.restart == Restart::Transient
-        && child.is_none_or(|it| it.status == Status::Stopping && !it.outdated)
+        && child.is_none_or(|child| child.status == Status::Stopping && !child.outdated)
 }
 
 /// `current` is the child's spec. It is `None` if the child does not exist or has finished.
@@ -96,8 +104,9 @@ fn step(change: &Change, current: Option<&ChildSpec>, has_finished: bool) -> Ste
     if current == previous && (current.is_some() || !has_finished) {
         return Step::Done;
     }
-    let is_service = applied.is_some_and(|it| Role::of(it) == Role::Service);
-    match previous.or(applied).map(|it| it.restart) {
+
+    let is_service = applied.is_some_and(|spec| Role::of(spec) == Role::Service);
+    match previous.or(applied).map(|spec| spec.restart) {
         Some(Restart::Temporary) => Step::SkipJob,
         Some(Restart::Transient) if has_finished && !is_service => Step::SkipJob,
         _ if current != applied && !(current.is_none() && has_finished) => Step::SkipForeign,
