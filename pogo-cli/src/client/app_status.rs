@@ -28,8 +28,8 @@ impl ScheduleStatus {
     /// Decodes a schedule status. Requires `next` or `running_since`, because other children may
     /// publish arbitrary JSON.
     fn of(finding: &AppStatus) -> Option<Self> {
-        let is_one = |it: &Self| it.next.is_some() || it.running_since.is_some();
-        finding.decode().ok().filter(is_one)
+        let is_schedule = |status: &Self| status.next.is_some() || status.running_since.is_some();
+        finding.decode().ok().filter(is_schedule)
     }
 
     fn summary(&self, now: SystemTime) -> String {
@@ -44,12 +44,15 @@ impl ScheduleStatus {
         let when = |time: &String| {
             until(now, time).map_or_else(|| time.clone(), |until| format!("{time} ({until})"))
         };
-        let runs =
-            self.running_since.as_ref().map(|it| format!("current run: started {}", when(it)));
-        let next = self.next.as_ref().map(|it| format!("next run: {}", when(it)));
+        let runs = self
+            .running_since
+            .as_ref()
+            .map(|since| format!("current run: started {}", when(since)));
+        let next = self.next.as_ref().map(|next| format!("next run: {}", when(next)));
         let last = self.last.as_ref().map(|LastRun { due, took_ms, outcome }| {
             format!("last run: due {}, took {took_ms} ms, {outcome}", when(due))
         });
+
         let lines = runs.into_iter().chain(next).chain(last);
         lines.map(|line| printable(&line)).collect::<Vec<_>>().join("\n")
     }
@@ -65,23 +68,23 @@ fn until(now: SystemTime, time: &str) -> Option<String> {
 pub(super) fn summary(finding: &AppStatus) -> String {
     ScheduleStatus::of(finding).map_or_else(
         || printable(&pogo_http::display::finding(finding)),
-        |table| table.summary(SystemTime::now()),
+        |schedule| schedule.summary(SystemTime::now()),
     )
 }
 
 /// Returns a detailed description to print below the table.
 pub(super) fn details(finding: &AppStatus) -> String {
     let text = match finding.decode::<ServiceStatus>() {
-        Ok(sight) => {
-            let state = if sight.up { "up" } else { "down" };
-            let error = sight.last_error.map(|error| format!(", last error: {error}"));
+        Ok(service) => {
+            let state = if service.up { "up" } else { "down" };
+            let error = service.last_error.map(|error| format!(", last error: {error}"));
             let error = error.unwrap_or_default();
-            let ServiceStatus { since, latency_ms, .. } = sight;
+            let ServiceStatus { since, latency_ms, .. } = service;
             printable(&format!("the service is {state} since {since}, {latency_ms} ms{error}"))
         }
         Err(_) => ScheduleStatus::of(finding).map_or_else(
             || custom(&finding.decode().unwrap_or_default()),
-            |table| table.details(SystemTime::now()),
+            |schedule| schedule.details(SystemTime::now()),
         ),
     };
     format!("\n{text}\n")

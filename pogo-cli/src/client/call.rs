@@ -31,6 +31,7 @@ pub(super) async fn request(
     within: Duration,
 ) -> Result<Answered, ClientError> {
     serde_json::from_str::<&RawValue>(&request).map_err(ClientError::Request)?;
+
     let path = format!("{}/call?within={}ms", path_of(id)?, within.as_millis());
     let pending = client.agent.request_within(
         within + MARGIN,
@@ -39,6 +40,7 @@ pub(super) async fn request(
         Some(Bytes::from(request)),
     );
     let (_, response): (_, CallResponse) = pending.await?;
+
     print(&(printable_json(response.reply.get()) + "\n"))?;
     if response.succeeded == Some(false) {
         let error = format!("{id:?} has not confirmed the request; its reply gives the cause");

@@ -38,7 +38,9 @@ pub(super) const COLUMN_LIMITS: [usize; 5] = [usize::MAX, usize::MAX, usize::MAX
 pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
     let listing = if local { "local" } else { "global" };
     let mut query = format!("?listing={listing}");
-    let labels: Vec<_> = filter.labels.iter().map(|(label, it)| format!("{label}={it}")).collect();
+
+    let labels: Vec<_> =
+        filter.labels.iter().map(|(label, value)| format!("{label}={value}")).collect();
     for (name, values) in [
         ("kind", &filter.kinds),
         ("member", &filter.members),
@@ -75,6 +77,7 @@ pub(super) async fn show_all(
 ) -> Result<Answered, ClientError> {
     let notes =
         if client.json { BTreeMap::new() } else { groups::mixed_specs(client, children).await };
+
     let row = |child: &ChildInfo| display::child_with_note(child, notes.get(&child.id));
     client.show(&children, |children| {
         let rows: Vec<_> = children.iter().map(row).collect();
@@ -93,6 +96,7 @@ pub(super) async fn lookup(client: &Client, id: &str) -> Result<Answered, Client
         }
         response => response?,
     };
+
     client.show(&child, |child| {
         let finding = child.finding.as_ref().map(app_status::details).unwrap_or_default();
         table(display::CHILD, &[display::child(child)]) + &finding
@@ -106,6 +110,7 @@ fn describe_ending(id: &str, ending: &Ending) -> Option<String> {
         return matches!(ending, Ending::Completed)
             .then(|| format!("child {id:?} has completed successfully and is no longer running"));
     };
+
     let reason = printable(reason.trim_start_matches("failed: "));
     Some(format!(
         "child {id:?} has failed and will not be restarted: {reason}\n\
@@ -169,6 +174,7 @@ pub(super) async fn start(
         // Unreachable: clap requires either a file, or an id and a kind.
         (None, _, _) => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
     };
+
     let path = format!("/v1/children?all_or_nothing={}", start.all_or_nothing);
     let bodies = text::in_bodies(&specs, start.all_or_nothing);
     let file = start.file.as_deref().unwrap_or_else(|| Path::new("-"));
@@ -178,17 +184,20 @@ pub(super) async fn start(
         outcomes.extend(batch.into_iter().map(Outcome::normalized));
     }
     warn_of_kinds(client, &specs).await;
+
     let failed = outcomes.iter().any(Outcome::has_failed);
     let wait = start.wait.filter(|_| !failed);
     let Some(wait) = wait else {
         client.show(&outcomes, |outcomes| outcomes.iter().map(Outcome::to_text).collect())?;
         return Ok(if failed { Answered::Refused } else { Answered::Done });
     };
+
     let until = Instant::now() + wait;
     let mut children = Vec::new();
     for outcome in &outcomes {
         children.push(wait_until_running(client, &outcome.id(), wait, until).await?);
     }
+
     client.show(&children, |children| {
         let rows: Vec<_> = children.iter().map(Started::to_text).collect();
         table(display::CHILD, &rows)
@@ -247,18 +256,22 @@ pub(super) async fn replace(
     let (spec, replaced) = changed_spec(client, id, change, added).await?;
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
+
     let mut ids = vec![id.to_owned()];
     let mut verifier = Verifier::new(client, options, &ids).await?;
     if let Some(verifier) = &mut verifier {
         verifier.next_batch(&mut ids, false).await?;
     }
+
     let before = if replaced.is_some() { find(client, id).await.ok() } else { None };
     let mut outcome: Outcome = client.agent.request(Method::PUT, &path, Some(body)).await?;
     let change = before.as_ref().zip(replaced.as_ref()).map(|(child, old)| (child, old, &spec));
     scheduled_runs::warn_of_changes(change, false);
+
     if let Some(verifier) = &mut verifier {
         verifier.until_healthy([id]).await?;
     }
+
     // An unchanged spec also counts as accepted: the child has the requested settings.
     "accepted".clone_into(&mut outcome.result);
     client.show(&outcome, Outcome::to_text)?;
@@ -272,11 +285,13 @@ fn spec(
     added: AddedSpecOptions,
 ) -> Result<ChildSpec, ClientError> {
     args.placement.warn_of_repeated_labels(&args.labels, &args.require);
+
     let value: Value = serde_json::from_str(&args.args).map_err(ClientError::Args)?;
     let id = ChildId::new(text::option_name(id)?)?;
     let kind = Kind::new(text::option_name(kind)?)?;
     let mut spec =
         ChildSpec::of_kind(id, kind, Args::from_value(&value)).restart(args.restart.into());
+
     if let Some(grace) = args.grace {
         spec = spec.shutdown(if grace.is_zero() {
             Shutdown::Immediate
@@ -296,6 +311,7 @@ fn spec(
     } else if let Some(size) = args.quorum {
         spec.exclusivity = Some(Exclusivity::Quorum { size });
     }
+
     spec.validate()?;
     Ok(spec)
 }
@@ -320,6 +336,7 @@ async fn wait_until_running(
             Err(error) if is_absent(&error) => None,
             Err(error) => return Err(error),
         };
+
         let mut status = child.as_ref().map(display::status);
         match child {
             Some(child) if child.status == Status::Running => {
@@ -338,6 +355,7 @@ async fn wait_until_running(
                 None => {}
             },
         }
+
         if Instant::now() >= until {
             let status = status.unwrap_or_else(|| "not present".to_owned());
             let text =
@@ -359,6 +377,7 @@ async fn changed_spec(
     let mut spec = read_spec(client, id).await?;
     spec.id = ChildId::new(text::exact_name(id))?;
     let mut old = spec.clone();
+
     if let Some(kind) = &change.kind {
         spec.kind = Kind::new(kind.as_str())?;
     }
@@ -376,6 +395,8 @@ async fn changed_spec(
     spec.placement.require.extend(change.require.iter().cloned());
     spec = added.apply(change.placement.apply(spec));
     spec.validate()?;
+
+    // Copying the labels excludes them from the comparison.
     old.labels.clone_from(&spec.labels);
     let replaced = (old != spec).then_some(old);
     Ok((spec, replaced))

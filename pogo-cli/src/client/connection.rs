@@ -168,11 +168,13 @@ impl Connection {
             let progress = Arc::clone(&progress);
             (Body::from_stream(chunks.inspect(move |_| progress.notify_one())), length)
         });
+
         let stalled = async { while timeout(within, progress.notified()).await.is_ok() {} };
         let response = tokio::select! {
             response = binary.send(method, path, body) => response?,
             () = stalled => return Err(self.timeout_error(within)),
         };
+
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -191,11 +193,13 @@ impl Connection {
         let joined_by = Instant::now() + JOIN_TIMEOUT;
         let exchange = async {
             loop {
-                let sized = body.as_ref().map(|it| (Body::from(it.clone()), it.len() as u64));
+                let sized =
+                    body.as_ref().map(|bytes| (Body::from(bytes.clone()), bytes.len() as u64));
                 let response = self.send(method.clone(), path, sized).await?;
                 let status = response.status();
                 let body = response.into_body().collect().await;
                 let body = body.map_err(|error| self.broken(&error))?.to_bytes();
+
                 // Retrying is safe: an agent that has not joined yet has not applied the request.
                 let joins = status == StatusCode::SERVICE_UNAVAILABLE && is_not_ready(&body);
                 if !joins || Instant::now() >= joined_by {
@@ -216,6 +220,7 @@ impl Connection {
         let stream = self.connect().await?;
         let stream = self.encrypt(stream).await?;
         let client = HttpClient::new(stream).await.map_err(|error| self.broken(&error))?;
+
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.prefix))
@@ -232,6 +237,7 @@ impl Connection {
         let request = request
             .body(body.map_or_else(Body::empty, |(body, _)| body))
             .map_err(|_error| ClientError::Address { address: self.address.clone() })?;
+
         client.send_last(request).await.map_err(|error| self.broken(&error))
     }
 
@@ -241,6 +247,7 @@ impl Connection {
         if !self.is_encrypted {
             return Ok(Box::new(stream));
         }
+
         #[cfg(feature = "tls")]
         {
             let refuse = |reason| ClientError::Untrusted { address: self.address.clone(), reason };
@@ -248,11 +255,13 @@ impl Connection {
                 let reason = "pass the agent's certificate or its CA with --http-ca FILE";
                 return Err(refuse(reason.to_owned()));
             };
+
             let host =
                 self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
             let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
             let name = rustls::pki_types::ServerName::try_from(host.clone());
             let name = name.map_err(|error| refuse(error.to_string()))?;
+
             let connector = tokio_rustls::TlsConnector::from(Arc::clone(trust));
             let stream = connector.connect(name, stream).await;
             Ok(Box::new(stream.map_err(|error| refuse(describe_tls_error(&error, &host)))?))
@@ -273,6 +282,7 @@ impl Connection {
                 ClientError::Unreachable { address: self.address.clone(), source }
             }
         };
+
         let listens_by = Instant::now() + self.startup_timeout;
         let stream = loop {
             let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
@@ -286,6 +296,7 @@ impl Connection {
                 stream => break stream.map_err(unreachable)?,
             }
         };
+
         // A failure here only affects latency.
         drop(stream.set_nodelay(true));
         Ok(stream)
@@ -331,10 +342,12 @@ fn describe_tls_error(error: &io::Error, host: &str) -> String {
         CertificateError as C,
         Error::{InvalidCertificate, InvalidMessage},
     };
+
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     if let Some(InvalidMessage(_)) = cause {
         return "the agent does not use HTTPS: use an http:// address".to_owned();
     }
+
     let Some(InvalidCertificate(fault)) = cause else { return error.to_string() };
     // rustls reports an untrusted, self-signed CA certificate as `Other`.
     if matches!(fault, C::UnknownIssuer | C::Other(_)) {

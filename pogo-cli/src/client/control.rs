@@ -55,15 +55,18 @@ pub(super) async fn run(
         })
         .await;
     }
+
     let mut ids = Vec::new();
     let mut seen = BTreeSet::new();
     for name in names {
         let resolved = groups::resolve(client, name).await?;
         ids.extend(resolved.into_iter().filter(|id| seen.insert(id.clone())));
     }
+
     let Some(mut verifier) = Verifier::new(client, options, &ids).await? else {
         return Ok(send_all(client, action, &ids, false).await?.0);
     };
+
     let total = ids.len();
     while !ids.is_empty() {
         let batch = verifier.next_batch(&mut ids, action == Action::Resume).await?;
@@ -74,6 +77,7 @@ pub(super) async fn run(
                 total - ids.len()
             ));
         }
+
         let result = start(client, action, &batch, &mut verifier).await;
         if !matches!(result, Ok(Answered::Done)) {
             if !ids.is_empty() {
@@ -112,18 +116,26 @@ async fn stop(
 ) -> Result<Answered, ClientError> {
     let (answered, accepted) = send_all(client, action, ids, wait.is_some()).await?;
     let Some(wait) = wait else { return Ok(answered) };
+
     let until = Instant::now() + wait;
     for (id, outcome) in &accepted {
         loop {
             let child = match find(client, id).await {
                 Err(error) if action == Action::Stop && is_absent(&error) => break,
                 // Once the child is gone, a read finds one with a similar id.
-                Ok(child) if outcome.get("id").is_some_and(|it| it != child.id.as_str()) => break,
+                Ok(child)
+                    if outcome
+                        .get("id")
+                        .is_some_and(|accepted_id| accepted_id != child.id.as_str()) =>
+                {
+                    break;
+                }
                 result => result?,
             };
             if action == Action::Pause && child.status == Status::Paused {
                 break;
             }
+
             if Instant::now() >= until {
                 let status = printable(&display::status(&child));
                 let text = format!("{id} has not stopped after {wait:?}; status: {status}");
@@ -158,6 +170,7 @@ async fn send_all(
         let before = if action == Action::Resume { None } else { find(client, id).await.ok() };
         let outcome = send(client, action, id).await?;
         scheduled_runs::warn(&before, false);
+
         if !will_wait {
             let (verb, _) = action.words();
             let effect = if action == Action::Stop { " and be deleted with its state" } else { "" };
@@ -176,6 +189,7 @@ async fn send(client: &Client, action: Action, id: &str) -> Result<Value, Client
     if action == Action::Stop {
         return client.agent.request(Method::DELETE, &path, None).await;
     }
+
     match client.agent.request(Method::POST, &format!("{path}/{name}"), None).await {
         Err(ClientError::Refused { error, code })
             if code == "not_found" && is_unknown_route(&error) =>

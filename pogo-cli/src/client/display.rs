@@ -59,7 +59,7 @@ pub(super) fn member_status(member: &MemberView) -> String {
 
 /// Formats the application's version and that of Pogo. They are equal for an agent.
 pub(super) fn member_version(member: &MemberView) -> String {
-    match member.pogo_version.as_ref().filter(|it| **it != member.version) {
+    match member.pogo_version.as_ref().filter(|pogo| **pogo != member.version) {
         Some(pogo) if member.version.is_empty() => format!("pogo {pogo}"),
         Some(pogo) => format!("{} (pogo {pogo})", member.version),
         None => member.version.clone(),

@@ -65,23 +65,26 @@ pub(super) async fn drain(
     wait: Option<Duration>,
 ) -> Result<Answered, ClientError> {
     let members = if wait.is_some() { members(client).await? } else { Vec::new() };
+
     let query = within.map(|within| format!("?within={}ms", within.as_millis()));
     let path = format!("/v1/members/{}/drain{}", segment(member), query.unwrap_or_default());
     // Allow for the children's grace periods, which start after the drain timeout.
     let timeout = within.unwrap_or_default().saturating_add(Duration::from_secs(180));
     let (status, mut done): (_, Done) =
         client.agent.request_within(timeout, Method::POST, &path, None).await?;
-    let process = members.iter().map(|it| &it.id).find(|it| it.name.as_str() == member);
+
+    let process = members.iter().map(|view| &view.id).find(|id| id.name.as_str() == member);
     let awaited = process.zip(wait).filter(|_| status == StatusCode::ACCEPTED);
     if let Some((process, wait)) = awaited {
         wait_until_gone(client, process, wait).await?;
-        let is_upgraded = |it: &MemberView| {
-            it.supports(Feature::SafeStops) || it.status == pogo::MemberStatus::Joining
+        let is_upgraded = |view: &MemberView| {
+            view.supports(Feature::SafeStops) || view.status == pogo::MemberStatus::Joining
         };
         // An older member neither publishes its result nor remembers that of another.
         let result = published_result(client, process).await;
         done.children = if members.iter().all(is_upgraded) { Some(result?) } else { result.ok() };
     }
+
     client.show(&done, |done| to_text(done, awaited.is_some()))?;
     let has_failed = done.children.as_ref().is_some_and(Drained::has_failed);
     Ok(if has_failed { Answered::LeftChildrenBehind } else { Answered::Done })
@@ -97,7 +100,7 @@ async fn wait_until_gone(
     wait: Duration,
 ) -> Result<(), ClientError> {
     let since = Instant::now();
-    while members(client).await?.iter().any(|it| it.id.boot == process.boot) {
+    while members(client).await?.iter().any(|member| member.id.boot == process.boot) {
         if since.elapsed() >= wait {
             let member = &process.name;
             let text =
@@ -137,19 +140,22 @@ fn to_text(done: &Done, waited: bool) -> String {
             format!("{member} was asked to drain\n")
         };
     };
+
     let mut text = if children.has_failed() {
         format!("{member} has left, but its drain is incomplete; --within allows more time\n")
     } else {
         format!("{member} has drained and left\n")
     };
+
     let heading = |count: usize, what: &str| format!("{count:>7} {what}\n");
     let list = |what: &str, lines: &[String]| {
-        let lines = lines.iter().map(|it| format!("        {}\n", printable(it)));
+        let lines = lines.iter().map(|line| format!("        {}\n", printable(line)));
         heading(lines.len(), what) + &lines.collect::<String>()
     };
     text += &heading(children.moved.len(), "moved");
     text += &heading(children.stopped.len(), "stopped (no other eligible member)");
     text += &list("left behind (not moved before the timeout)", &children.left_behind);
+
     let is_listed = |delay: &StopDelay| matches!(delay, StopDelay::Busy | StopDelay::Request);
     let overridden = children.overridden.iter().filter(|(_, delay)| !is_listed(delay));
     let overridden: Vec<_> = overridden.map(|(id, delay)| format!("{id}: {delay}")).collect();
@@ -164,6 +170,7 @@ fn to_text(done: &Done, waited: bool) -> String {
             text += &list(what, lines);
         }
     }
+
     if children.omitted > 0 {
         text += &heading(children.omitted, "more entries are not included above");
     }

@@ -15,6 +15,7 @@ use crate::text::printable_json;
 pub(super) async fn show(client: &Client, children: &[String]) -> Result<Answered, ClientError> {
     let mut body = client.agent.open("/v1/events").await?;
     let mut lines = Lines::default();
+
     // A broken stream means that the agent has exited.
     while let Some(Ok(frame)) = body.frame().await {
         let Some(data) = frame.data_ref() else { continue };
@@ -24,6 +25,7 @@ pub(super) async fn show(client: &Client, children: &[String]) -> Result<Answere
             if !concerns(event, children) {
                 continue;
             }
+
             let text = if client.json { printable_json(event) } else { to_text(event) };
             // The reader may close the pipe at any time, as `head` does.
             if print_to_reader(&(text + "\n")).is_err() {
@@ -64,6 +66,7 @@ fn to_text(event: &str) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_str(event) else {
         return printable(event);
     };
+
     let mut take = |field: &str| fields.remove(field);
     let name = take("event").and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default();
     if name == "snapshot" {
@@ -74,6 +77,7 @@ fn to_text(event: &str) -> String {
         let children = children.unwrap_or_default();
         return format!("snapshot     {members} members, {children} children");
     }
+
     let mut text = format!("{name:<12}");
     // Print the id first.
     let id = take("id").map(|id| ("id".to_owned(), id));

@@ -41,6 +41,7 @@ pub(super) async fn run(client: &Client, name: &str) -> Result<Answered, ClientE
         client.show(&explain(client, name, deadline).await?, to_text)?;
         return Ok(Answered::Done);
     }
+
     let mut all = Vec::new();
     for replica in &replicas {
         all.push(explain(client, replica.id.as_str(), deadline).await?);
@@ -53,6 +54,7 @@ async fn explain(client: &Client, id: &str, deadline: Instant) -> Result<Explain
     let path = path_of(id)?;
     let explanation: Explanation =
         client.agent.request(Method::GET, &format!("{path}/explain"), None).await?;
+
     let mut lines: Vec<Line> = Vec::new();
     if explanation.child.kind.as_str() == Command::KIND {
         match timeout_at(deadline, client.agent.request(Method::GET, &format!("{path}/logs"), None))
@@ -65,9 +67,10 @@ async fn explain(client: &Client, id: &str, deadline: Instant) -> Result<Explain
             }
         }
     }
+
     lines.retain(|line| {
         let text = line.text.trim_start_matches("warning: ");
-        line.stream == Pen::Pogo && END_PREFIXES.iter().any(|it| text.starts_with(it))
+        line.stream == Pen::Pogo && END_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
     });
     let process_ends = lines.split_off(lines.len().saturating_sub(MAX_ENDS));
     Ok(Explained { explanation, process_ends })
@@ -78,6 +81,7 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     if let Some(finding) = &explanation.child.finding {
         text.push_str(&app_status::details(finding));
     }
+
     let mut section = |head: &str, lines: Vec<String>| {
         if !lines.is_empty() {
             text.extend(["\n", head, "\n"]);
@@ -86,6 +90,7 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
             text.extend(["  ", &printable(line), "\n"]);
         }
     };
+
     section("load bound and placement rules", explanation.placement.clone());
     let order = explanation.order.iter().enumerate();
     let order = order.map(|(at, member)| format!("{}. {member}", at + 1)).collect();
@@ -95,18 +100,22 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     section("ineligible members", excluded.collect());
     let rejected = explanation.rejected.iter().map(|(member, why)| format!("{member}: {why}"));
     section("members that cannot run the child", rejected.collect());
+
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
-    let delay = explanation.stop_delay.filter(|it| *it != pogo::StopDelay::Busy);
-    section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
+    let delay = explanation.stop_delay.filter(|delay| *delay != pogo::StopDelay::Busy);
+    section("delayed move", busy.chain(delay.map(|delay| delay.to_string())).collect());
     let siblings = explanation.held_up_by.iter().map(ToString::to_string);
     section("children of its group that the move waits for", siblings.collect());
+
     section("alarm", explanation.alarm_at_ms.map(due_time).into_iter().collect());
+
     let unstable = explanation.on_probation.iter().map(ToString::to_string);
     section("members on probation after repeated crashes or stalls", unstable.collect());
     let forgotten = explanation.forgotten.iter().map(ToString::to_string);
     section("forgotten members (`pogo uncordon` readmits them)", forgotten.collect());
     let failed = explanation.failed_members.iter().map(ToString::to_string);
     section("failed members that count against the quorum (see `pogo forget`)", failed.collect());
+
     let reports = explanation.reports.iter();
     section(
         "instance status, by member",
@@ -114,7 +123,8 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     );
     let history = explanation.history.iter().map(|line| display::history_line(line));
     section("recent history on the queried member", history.collect());
-    let ends = process_ends.iter().map(|it| format!("{} on {}: {}", it.at, it.member, it.text));
+    let ends =
+        process_ends.iter().map(|line| format!("{} on {}: {}", line.at, line.member, line.text));
     section("how recent processes ended (from `pogo logs`)", ends.collect());
     text
 }

@@ -65,14 +65,17 @@ struct Progress {
 pub(crate) async fn run(args: ExportArgs) -> Result<Answered, ClientError> {
     let client = Client::of(&args.target)?;
     let response = open(&client, &args).await?;
+
     let mut progress = Progress::default();
     let result = copy(&client, response, &mut progress).await;
     let Progress { exported, unreadable, .. } = progress;
+
     let problem = match result {
         Err(reason) => reason,
         Ok(()) if unreadable > 0 => format!("{unreadable} could not be read"),
         Ok(()) => {
-            let is_id = args.prefix.is_some_and(|it| it.starts_with(&format!("{}/", args.kind)));
+            let is_id =
+                args.prefix.is_some_and(|prefix| prefix.starts_with(&format!("{}/", args.kind)));
             let hint = if is_id && exported == 0 { "; --prefix takes no KIND/" } else { "" };
             drop(writeln!(io::stderr(), "entities exported: {exported}{hint}"));
             return Ok(Answered::Done);
@@ -111,6 +114,7 @@ async fn copy(
         let frame =
             frame.map_err(|_elapsed| format!("the agent has sent nothing for {TIMEOUT:?}"))?;
         let frame = frame.and_then(Result::ok).ok_or("the connection to the agent has closed")?;
+
         let data = frame.into_data().unwrap_or_default();
         for piece in data.split_inclusive(|byte| *byte == b'\n') {
             line.extend_from_slice(piece);
@@ -119,6 +123,7 @@ async fn copy(
                 line.clear();
             }
         }
+
         if shown.elapsed() >= PROGRESS_INTERVAL {
             shown = Instant::now();
             drop(writeln!(io::stderr(), "exporting: {} so far", progress.exported));

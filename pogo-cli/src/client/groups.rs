@@ -21,7 +21,7 @@ use crate::text::{REPLICA_INDEX, REPLICA_OF, printable, segment};
 pub(super) async fn replicas(client: &Client, name: &str) -> Result<Vec<ChildInfo>, ClientError> {
     let find = async {
         if is_present(client, name).await?
-            || ending(client, name).await?.is_some_and(|it| it != Ending::Terminated)
+            || ending(client, name).await?.is_some_and(|ending| ending != Ending::Terminated)
         {
             return Ok(Vec::new());
         }
@@ -33,8 +33,9 @@ pub(super) async fn replicas(client: &Client, name: &str) -> Result<Vec<ChildInf
         Err(ClientError::Refused { .. }) => Vec::new(),
         result => result?,
     };
+
     // The agent normalizes the label in a filter.
-    replicas.retain(|child| child.labels.get(REPLICA_OF).is_some_and(|it| it == name));
+    replicas.retain(|child| child.labels.get(REPLICA_OF).is_some_and(|group| group == name));
     replicas.sort_by_key(|child| child.labels.get(REPLICA_INDEX)?.parse::<u64>().ok());
     Ok(replicas)
 }
@@ -54,10 +55,12 @@ pub(super) async fn mixed_specs(
     client: &Client,
     children: &[ChildInfo],
 ) -> BTreeMap<ChildId, String> {
-    let groups: BTreeSet<_> = children.iter().filter_map(|it| it.labels.get(REPLICA_OF)).collect();
+    let groups: BTreeSet<_> =
+        children.iter().filter_map(|child| child.labels.get(REPLICA_OF)).collect();
     if groups.is_empty() {
         return BTreeMap::new();
     }
+
     let mut mixed = mixed_groups(client).await;
     mixed.retain(|group, _| groups.contains(group));
     for (group, variants) in &mixed {
@@ -69,6 +72,7 @@ pub(super) async fn mixed_specs(
             printable(group)
         ));
     }
+
     spec_notes(client, mixed).await
 }
 
@@ -85,17 +89,19 @@ pub(super) async fn spec_notes(client: &Client, groups: MixedGroups) -> BTreeMap
     struct Services {
         spec_ages: BTreeMap<ChildId, String>,
     }
+
     let mut notes = BTreeMap::new();
     if groups.is_empty() {
         return notes;
     }
+
     let Services { spec_ages } =
         client.agent.request(Method::GET, "/v1/services", None).await.unwrap_or_default();
     for variants in groups.into_values() {
         let total = variants.len();
         for (ids, number) in variants.into_iter().zip(1_usize..) {
             let age = ids.iter().find_map(|id| spec_ages.get(id));
-            let age = age.map(|it| format!(", {it}")).unwrap_or_default();
+            let age = age.map(|age| format!(", {age}")).unwrap_or_default();
             notes.extend(ids.into_iter().map(|id| (id, format!("spec {number} of {total}{age}"))));
         }
     }

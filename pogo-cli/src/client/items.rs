@@ -12,7 +12,7 @@ const UNKNOWN_SENDER: &str = "warning: some results name no sender; if that send
 pub(super) fn parse_id(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let is_valid =
-        !text.is_empty() && text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     is_valid.then(|| text.to_owned()).ok_or("expected an id that --items has listed")
 }
 
@@ -48,15 +48,17 @@ pub(super) fn confirmation(Dropped { item, fork, .. }: &Dropped) -> String {
         ),
         _ => format!("dropped the {kind}; no handler runs\n"),
     }];
+
     let handler_value = item.result_handler_value.as_ref();
     for (label, text) in [
         ("handler", item.name.as_deref().map(printable)),
         ("value", Some(printable_json(item.value.get()))),
         ("result handler", item.result_handler.as_deref().map(printable)),
-        ("result handler's value", handler_value.map(|it| printable_json(it.get()))),
+        ("result handler's value", handler_value.map(|value| printable_json(value.get()))),
     ] {
         lines.extend(text.map(|text| format!("  {label}: {text}\n")));
     }
+
     lines.extend(has_unknown_sender(item).then(|| UNKNOWN_SENDER.to_owned()));
     lines.extend(fork.as_deref().map(printable).map(|fork| {
         format!("the fork {fork} retains the old checkpoint: --choose current deletes all forks\n")

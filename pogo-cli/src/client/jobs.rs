@@ -51,7 +51,7 @@ impl TriggerArgs {
             (Some(id), None) => Ok((id, None)),
             (Some(id), Some("")) | (None, Some(id)) => Ok((id, Some(Duration::MAX))),
             (Some(id), Some(limit)) => {
-                Ok((id, Some(duration(limit).map_err(|it| format!("--wait: {it}"))?)))
+                Ok((id, Some(duration(limit).map_err(|error| format!("--wait: {error}"))?)))
             }
         }
     }
@@ -77,6 +77,7 @@ pub(super) async fn trigger(args: &TriggerArgs) -> Result<Answered, ClientError>
     let client = Client::of(&args.target)?;
     let path = format!("{}/trigger", path_of(id)?);
     let mut run: RunRecord = client.agent.request(Method::POST, &path, None).await?;
+
     let mut lines = String::new();
     if let Some(limit) = wait {
         run = timeout(limit, wait_for_outcome(&client, id, run)).await.map_err(|_elapsed| {
@@ -87,7 +88,9 @@ pub(super) async fn trigger(args: &TriggerArgs) -> Result<Answered, ClientError>
         let failure = fetch(&client, id).await.ok().and_then(|history| history.last_failure);
         lines.extend(failure.iter().filter(|failure| failure.run == run).map(output));
     }
+
     client.show(&run, |run| format!("{}: {}\n{lines}", printable(id), summary(run)))?;
+
     // Without `--wait`, the exit code must not depend on how quickly the run fails.
     let is_success = if wait.is_some() {
         run.outcome == Outcome::Succeeded
@@ -107,6 +110,7 @@ async fn wait_for_outcome(
         if !client.json && shown.replace(run.outcome) != Some(run.outcome) {
             drop(writeln!(io::stderr(), "{}: {}", printable(id), summary(&run)));
         }
+
         sleep(POLL_INTERVAL).await;
         let runs = match fetch_with_reconnect(|| fetch(client, id)).await {
             Err(ClientError::Refused { code, .. }) if code == "unavailable" => continue,
@@ -114,7 +118,8 @@ async fn wait_for_outcome(
             Ok(history) if history.runs.is_empty() => continue,
             result => result?.runs,
         };
-        run = runs.into_iter().find(|it| it.trigger == run.trigger).ok_or_else(|| {
+
+        run = runs.into_iter().find(|record| record.trigger == run.trigger).ok_or_else(|| {
             ClientError::Ended(format!(
                 "the outcome is unknown: the run has left the history of {id:?}"
             ))
@@ -138,6 +143,7 @@ where
         }
         sleep(POLL_INTERVAL).await;
     }
+
     Err(ClientError::Ended(format!(
         "the job was triggered, but the agent has been unavailable for {RECONNECT_TIMEOUT:?}: \
          see `pogo history` on another agent for the outcome"
@@ -171,9 +177,9 @@ fn took(run: &RunRecord) -> Option<String> {
 
 /// Describes a run in one line, such as "failed on a after 2s: exit status: 1".
 fn summary(run: &RunRecord) -> String {
-    let member = run.member.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
-    let took = took(run).map(|it| format!(" after {it}")).unwrap_or_default();
-    let reason = run.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+    let member = run.member.as_ref().map(|member| format!(" on {member}")).unwrap_or_default();
+    let took = took(run).map(|time| format!(" after {time}")).unwrap_or_default();
+    let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     printable(&format!("{}{member}{took}{reason}", run.outcome))
 }
 

@@ -46,13 +46,15 @@ pub(crate) async fn run(args: KindsArgs) -> Result<Answered, ClientError> {
         }
         response => response?,
     };
+
     if let Some(kind) = &args.kind {
-        all.kinds.retain(|it| it.kind == *kind);
+        all.kinds.retain(|summary| summary.kind == *kind);
         if all.kinds.is_empty() {
             let error = format!("no child has the kind {kind:?}: `pogo kinds` lists the kinds");
             return Err(ClientError::Refused { error, code: "not_found".to_owned() });
         }
     }
+
     client.show(&all, |all| to_text(all, args.kind.is_some()))?;
     Ok(Answered::Done)
 }
@@ -60,6 +62,7 @@ pub(crate) async fn run(args: KindsArgs) -> Result<Answered, ClientError> {
 fn to_text(all: &Kinds, has_details: bool) -> String {
     let head = ["KIND", "RUNNING", "IDLE", "OTHER", "UNHEALTHY", "REQUESTS/S", "ERRORS/S"];
     let mut parts = vec![table(head, &all.kinds.iter().map(kind_row).collect::<Vec<_>>())];
+
     for kind in all.kinds.iter().filter(|_| has_details) {
         if !kind.handlers.is_empty() {
             let head = ["HANDLER", "REQUESTS/S", "ERRORS/S", "REJECTED/S", "P50", "P99"];
@@ -70,6 +73,7 @@ fn to_text(all: &Kinds, has_details: bool) -> String {
             parts.push(table(head, &kind.busiest.iter().map(entity_row).collect::<Vec<_>>()));
         }
     }
+
     let sharded: String = all.kinds.iter().filter_map(sharded_line).collect();
     if !sharded.is_empty() {
         parts.push(sharded);
@@ -83,8 +87,9 @@ fn to_text(all: &Kinds, has_details: bool) -> String {
 
 fn sharded_line(kind: &KindSummary) -> Option<String> {
     let counts = printable(&kind.sharded.as_ref()?.to_string());
-    let limit =
-        kind.limit_used.map(|it| format!("; members use up to {:.0}% of their limit", it * 100.0));
+    let limit = kind
+        .limit_used
+        .map(|share| format!("; members use up to {:.0}% of their limit", share * 100.0));
     Some(format!("sharded {counts}{}\n", limit.unwrap_or_default()))
 }
 
@@ -98,13 +103,13 @@ fn kind_row(kind: &KindSummary) -> [String; 7] {
         idle_count(kind),
         kind.other.to_string(),
         kind.unhealthy.to_string(),
-        total(|it| it.per_second),
-        total(|it| it.errors_per_second),
+        total(|handler| handler.per_second),
+        total(|handler| handler.errors_per_second),
     ]
 }
 
 pub(super) fn idle_count(kind: &KindSummary) -> String {
-    let is_estimate = kind.sharded.as_ref().is_some_and(|it| it.is_estimate);
+    let is_estimate = kind.sharded.as_ref().is_some_and(|counts| counts.is_estimate);
     format!("{}{}", if is_estimate { "~" } else { "" }, kind.idle)
 }
 

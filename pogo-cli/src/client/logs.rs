@@ -41,7 +41,7 @@ impl Printed {
 
     /// Records a line. Returns false if it was printed before the reconnect.
     fn insert(&mut self, line: Line) -> bool {
-        if let Some(index) = self.repeatable.iter().position(|it| *it == line) {
+        if let Some(index) = self.repeatable.iter().position(|earlier| *earlier == line) {
             self.repeatable.remove(index);
             return false;
         }
@@ -103,10 +103,12 @@ pub(super) async fn show(
 ) -> Result<Answered, ClientError> {
     let replicas = groups::replicas(client, name).await?;
     let source = |id, is_replica| Source { id, is_replica, lines };
-    let mut sources: Vec<_> = replicas.iter().map(|it| source(it.id.as_str(), true)).collect();
+    let mut sources: Vec<_> =
+        replicas.iter().map(|replica| source(replica.id.as_str(), true)).collect();
     if sources.is_empty() {
         sources.push(source(name, false));
     }
+
     if follow {
         let mut streams: FuturesUnordered<_> =
             sources.iter().map(|source| follow_source(client, source)).collect();
@@ -117,6 +119,7 @@ pub(super) async fn show(
         }
         return Ok(Answered::Done);
     }
+
     let mut all = Vec::new();
     let mut failures = Vec::new();
     for source in &sources {
@@ -126,10 +129,12 @@ pub(super) async fn show(
             Err(error) => return Err(error),
         }
     }
+
     if sources.len() > 1 {
         all.sort_by(|a, b| a.at.cmp(&b.at));
         all.drain(..all.len().saturating_sub(lines));
     }
+
     print(&all.iter().map(|line| line.format(client.json)).collect::<String>())?;
     failures.iter().for_each(note);
     Ok(if failures.len() < sources.len() { Answered::Done } else { Answered::Refused })
@@ -164,6 +169,7 @@ async fn follow_source(client: &Client, source: &Source<'_>) -> Result<End, Clie
     // A replica that has not started yet must not end the output of the others.
     let mut may_retry = source.is_replica;
     let mut printed = Printed::default();
+
     loop {
         match client.agent.open(&path).await {
             Ok(body) => {
@@ -177,6 +183,7 @@ async fn follow_source(client: &Client, source: &Source<'_>) -> Result<End, Clie
             Err(error) if may_retry && is_absent(&error) => return Ok(End::ChildGone),
             Err(error) => return Err(error),
         }
+
         may_retry = true;
         sleep(RECONNECT_DELAY).await;
         if !is_present(client, source.id).await? {
@@ -210,6 +217,7 @@ async fn print_stream(
                     _ => printable_json(event.trim_start()) + "\n",
                 },
             };
+
             // The reader may close the pipe at any time, as `head` does.
             if print_to_reader(&text).is_err() {
                 return true;

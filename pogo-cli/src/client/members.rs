@@ -83,8 +83,10 @@ fn row(Listed { member, gone, degraded, .. }: &Listed) -> [String; 7] {
         }
         Some(Departure { since, .. }) => format!("FAILED {}{role}{forgotten}", display::ago(since)),
     };
+
     let kinds: Vec<_> = member.kinds.iter().map(ToString::to_string).collect();
-    let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+    let labels: Vec<_> =
+        member.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     [
         format!("{}{}", member.id.name, if member.is_me { " (queried)" } else { "" }),
         status,
@@ -122,8 +124,8 @@ pub(super) async fn change(
 async fn warn_of_loss(client: &Client) {
     let status: Result<ClusterStatus, _> =
         client.agent.request(Method::GET, "/v1/status", None).await;
-    let quorum = status.ok().and_then(|it| it.quorum);
-    if quorum.is_some_and(|it| it.is_lost() || it.may_have_lost_writes) {
+    let quorum = status.ok().and_then(|status| status.quorum);
+    if quorum.is_some_and(|quorum| quorum.is_lost() || quorum.may_have_lost_writes) {
         note(format_args!(
             "warning: too few voters have kept their data, so acknowledged writes may be lost"
         ));

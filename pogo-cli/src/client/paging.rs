@@ -46,14 +46,15 @@ impl Paging {
             .value_parser(|text: &str| {
                 text.parse::<NonZeroUsize>().or(Err("expected a number of at least 1"))
             });
-        pogo.mut_subcommand("children", |it| it.args([prefix, after, limit]))
+
+        pogo.mut_subcommand("children", |children| children.args([prefix, after, limit]))
     }
 
     /// Reads the options that [`Self::augment`] has added.
     pub(crate) fn of(pogo: &ArgMatches) -> Self {
         let Some(("children", given)) = pogo.subcommand() else { return Self::default() };
         Self {
-            prefix: given.get_one::<String>("prefix").map(|it| exact_name(it)),
+            prefix: given.get_one::<String>("prefix").map(|prefix| exact_name(prefix)),
             after: given.get_one("after").cloned(),
             limit: given.get_one("limit").copied(),
         }
@@ -124,15 +125,16 @@ impl Paging {
         };
 
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        children
-            .retain(|it| it.id.as_str().starts_with(prefix) && Some(&it.id) > self.after.as_ref());
+        children.retain(|child| {
+            child.id.as_str().starts_with(prefix) && Some(&child.id) > self.after.as_ref()
+        });
         children.truncate(limit.unwrap_or(usize::MAX));
         Ok(children)
     }
 
     fn parameters(&self, limit: Option<usize>) -> String {
-        let prefix = self.prefix.as_ref().map(|it| format!("&prefix={}", segment(it)));
-        let after = self.after.as_ref().map(|it| format!("&after={}", segment(it.as_str())));
+        let prefix = self.prefix.as_ref().map(|prefix| format!("&prefix={}", segment(prefix)));
+        let after = self.after.as_ref().map(|id| format!("&after={}", segment(id.as_str())));
         let limit = limit.map(|limit| format!("&limit={limit}"));
         [prefix, after, limit].into_iter().flatten().collect()
     }

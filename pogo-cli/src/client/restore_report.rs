@@ -41,6 +41,7 @@ fn failure(ids: &[ChildId], cause: &str) -> Option<String> {
 pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite: bool) -> String {
     let RestoreReport { total, restored, unchanged, skipped, would_restore, .. } = report;
     let (was, would) = if dry_run { ("would be", "would be ") } else { ("was", "") };
+
     let mut text = String::new();
     let recreated = (&report.recreated, "left without its saved state");
     for (ids, what) in
@@ -49,6 +50,7 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
         text.extend(ids.iter().map(|id| format!("{} {would}{what}\n", printable(id.as_str()))));
     }
     text.extend(remedies(report));
+
     if report.pending_effects > 0 {
         let count = report.pending_effects;
         let advice =
@@ -57,11 +59,13 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
             "pending effects, which run even if they have run since the save: {count}{advice}\n"
         )]);
     }
+
     if !skipped.is_empty() && !overwrite {
         text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\
             a child that the snapshot lists as stopped has nothing to restore\n\
             if a saved state lost to the child's own, `pogo state ID` shows it as a fork\n";
     }
+
     if *restored == 0 {
         let reason = match (total, skipped.len()) {
             (0, _) => "the snapshot has no children",
@@ -77,6 +81,7 @@ pub(super) fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite:
     } else if overwrite && !dry_run {
         text += "any replaced state is retained as a fork, which `pogo state ID` can bring back or delete\n";
     }
+
     let suffix = if dry_run { " (dry run: nothing was changed)" } else { "" };
     format!("{text}{restored} restored, {unchanged} unchanged, {} skipped{suffix}\n", skipped.len())
 }

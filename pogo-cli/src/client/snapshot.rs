@@ -191,10 +191,14 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             let client = Client::of(&target)?.wait_for_startup();
             let (upload, summary) =
                 prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
+
             let mut path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
             // An older agent refuses these parameters, whatever their value.
             let newer = NEWER_OPTIONS.iter().zip([other_scope, paused, overwrite, dry_run]);
-            path.extend(newer.filter(|(_, is_set)| *is_set).map(|(it, _)| format!("&{it}=true")));
+            path.extend(
+                newer.filter(|(_, is_set)| *is_set).map(|(name, _)| format!("&{name}=true")),
+            );
+
             let response = open(&client, &path, Some(upload)).await?;
             let report = follow_restore(&client, response, dry_run).await?;
             if let Some(scope) = &report.from_scope {
@@ -205,6 +209,7 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
                 ));
             }
             client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
+
             let mut errors = failures(&report, overwrite);
             if summary.during_restore && ids.is_empty() {
                 errors.push(PARTIAL_FILE.to_owned());
@@ -279,6 +284,7 @@ fn prepare_upload(file: &Path, names: &[String]) -> io::Result<(Upload, Snapshot
 fn upload(mut source: Spool) -> io::Result<Upload> {
     let length = source.seek(SeekFrom::End(0))?;
     source.rewind()?;
+
     let chunks = (0..length.div_ceil(CHUNK_BYTES)).map(move |_| {
         let mut chunk = Vec::new();
         Read::take(&mut source, CHUNK_BYTES).read_to_end(&mut chunk).map(|_| Bytes::from(chunk))
@@ -288,16 +294,18 @@ fn upload(mut source: Spool) -> io::Result<Upload> {
 
 /// Keeps the children and replica groups called `names`, each of which must be in the snapshot.
 fn select<R>(snapshot: SnapshotFile<R>, names: &[String]) -> Result<SnapshotFile<R>, String> {
-    let names: Vec<_> = names.iter().map(|it| exact_name(it)).collect();
+    let names: Vec<_> = names.iter().map(|name| exact_name(name)).collect();
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
     let mut missing = names.clone();
+
     let selected = snapshot.select(|id, spec| {
-        let group = spec.and_then(|it| it.labels.get(REPLICA_OF)).map(String::as_str);
+        let group = spec.and_then(|spec| spec.labels.get(REPLICA_OF)).map(String::as_str);
         let matches: Vec<_> =
-            group.into_iter().chain([id.as_str()]).filter(|it| names.contains(*it)).collect();
+            group.into_iter().chain([id.as_str()]).filter(|name| names.contains(*name)).collect();
         missing.retain(|name| !matches.contains(name));
         !matches.is_empty()
     });
+
     missing.first().map_or(Ok(selected), |name| {
         Err(format!("the snapshot has no child or replica group {name:?}; nothing was restored"))
     })
@@ -305,12 +313,14 @@ fn select<R>(snapshot: SnapshotFile<R>, names: &[String]) -> Result<SnapshotFile
 
 async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
     let mut response = with_progress(open(client, "/v1/snapshot", None)).await?;
+
     let is_stdout = file == Path::new("-");
     // The temporary directory may be small, or in memory.
     let path = resolve(file).ok().filter(|_| !is_stdout && !is_special(file));
     let directory =
         path.as_deref().and_then(Path::parent).map_or_else(env::temp_dir, Path::to_owned);
     let mut spool = Spool::new(&directory);
+
     let mut bytes = 0;
     let mut shown = Instant::now();
     while let Some(part) = next_part(client, &mut response).await? {
@@ -322,6 +332,7 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
             note(format_args!("saving: {} MB", bytes / 1_000_000));
         }
     }
+
     let snapshot = SnapshotFile::open(&mut spool)?;
     let summary = snapshot.summary();
     let scope = snapshot.scope().map(str::to_owned);
@@ -375,7 +386,7 @@ async fn open(
             Err(ClientError::Refused { error: error.to_owned(), code })
         }
         Err(ClientError::Refused { code, .. }) if code == "bad_query" => {
-            let option = NEWER_OPTIONS.into_iter().find(|it| path.contains(it));
+            let option = NEWER_OPTIONS.into_iter().find(|option| path.contains(option));
             Err(unsupported(&option.unwrap_or_default().replace('_', "-"), code))
         }
         response => response,
@@ -386,7 +397,7 @@ async fn next_part(client: &Client, response: &mut Incoming) -> Result<Option<By
     let frame = timeout(TIMEOUT, response.frame()).await;
     let frame = frame.map_err(|_elapsed| client.agent.timeout_error(TIMEOUT))?;
     let frame = frame.transpose().map_err(|error| client.agent.broken(&error))?;
-    Ok(frame.map(|it| it.into_data().unwrap_or_default()))
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
 /// Prints the progress to stderr until the report arrives.
@@ -400,6 +411,7 @@ async fn follow_restore(
     } else {
         "the restore is incomplete, so run the command again"
     };
+
     let mut buffer = Vec::new();
     let mut shown = None::<Instant>;
     while let Some(part) = next_part(client, &mut response).await? {
@@ -415,7 +427,7 @@ async fn follow_restore(
                     return Err(ClientError::Refused { error: format!("{error}; {advice}"), code });
                 }
                 Line::Progress { .. }
-                    if dry_run || shown.is_some_and(|it| it.elapsed() < PROGRESS_INTERVAL) => {}
+                    if dry_run || shown.is_some_and(|time| time.elapsed() < PROGRESS_INTERVAL) => {}
                 Line::Progress { done, total } => {
                     shown = Some(Instant::now());
                     drop(writeln!(io::stderr(), "restoring: {done} of {total} children"));
@@ -435,6 +447,7 @@ fn read(file: &Path) -> io::Result<Spool> {
     } else {
         return File::open(file).map(Spool::from);
     };
+
     let mut spool = Spool::new(&env::temp_dir());
     io::copy(&mut input, &mut spool)?;
     Ok(spool)
@@ -442,7 +455,7 @@ fn read(file: &Path) -> io::Result<Spool> {
 
 /// Returns whether `file` exists, but is not a regular file.
 fn is_special(file: &Path) -> bool {
-    fs::metadata(file).is_ok_and(|it| !it.is_file())
+    fs::metadata(file).is_ok_and(|metadata| !metadata.is_file())
 }
 
 /// Returns the absolute path of a file that may not exist yet, following symbolic links.
@@ -481,6 +494,7 @@ fn unused_copy_path(file: &Path) -> io::Result<PathBuf> {
         name.push(suffix);
         PathBuf::from(name)
     };
+
     let mut copy = with_suffix(".previous");
     let mut number = 1_u64;
     while copy.try_exists()? {
@@ -497,12 +511,15 @@ fn replace(file: &Path, content: &mut impl Read) -> io::Result<()> {
         // A rename would replace a pipe or device instead of writing to it.
         return io::copy(content, &mut File::create(file)?).map(drop);
     }
+
     let file = resolve(file)?;
     let directory = file.parent().unwrap_or(&file);
     let mut new = tempfile::NamedTempFile::new_in(directory)?;
     io::copy(content, &mut new)?;
     new.as_file().sync_all()?;
+
     new.persist(&file)?;
+    // The rename is durable only after an fsync of the directory.
     #[cfg(unix)]
     File::open(directory)?.sync_all()?;
     Ok(())
@@ -517,11 +534,13 @@ fn describe_save(Saved { summary, scope, .. }: &Saved) -> String {
         *summary;
     let noun = if children == 1 { "child" } else { "children" };
     let exactness = if summary.exact { "exact" } else { "not exact" };
-    let scope = scope.as_ref().map(|it| format!(", and has the scope {it:?}")).unwrap_or_default();
+    let scope =
+        scope.as_ref().map(|scope| format!(", and has the scope {scope:?}")).unwrap_or_default();
     let saved = format!(
         "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n\
          the snapshot is {exactness}{scope}\n"
     );
+
     if missing_state > 0 {
         return format!(
             "{saved}{missing_state} with a missing checkpoint, which this file cannot restore; see `pogo status`\n"

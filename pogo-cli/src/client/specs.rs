@@ -39,6 +39,7 @@ pub(super) async fn show_all(
     if query == "?listing=global" && paging.is_everything() {
         return print_json(client, &specs);
     }
+
     let page = paging.fetch(client, query).await?;
     let here: std::collections::BTreeSet<_> = page.children.iter().map(|child| &child.id).collect();
     specs.retain(|spec| here.contains(&spec.id));

@@ -83,25 +83,28 @@ pub(crate) struct StateArgs {
 
 fn choice(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
-    let is_valid = !text.is_empty() && text.bytes().all(|it| it.is_ascii_alphanumeric());
+    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     is_valid.then(|| text.to_owned()).ok_or("expected the name of a fork, `current` or `empty`")
 }
 
 pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
     let client = Client::of(&args.target)?;
     let child = path_of(&args.id)?;
+
     if args.items {
         let listed: Vec<_> =
             request(&client, "state --items", Method::GET, &format!("{child}/items"), None).await?;
-        client.show(&listed, |it| items::list(it))?;
+        client.show(&listed, |listed| items::list(listed))?;
         return Ok(Answered::Done);
     }
+
     if let Some(item) = &args.drop {
         let path = format!("{child}/items/{item}");
         let dropped = request(&client, "state --drop", Method::DELETE, &path, None).await?;
         client.show(&dropped, items::confirmation)?;
         return Ok(Answered::Done);
     }
+
     let path = format!("{child}/state");
     if let Some(file) = &args.set {
         let state = read_state(file)
@@ -110,12 +113,14 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
         client.show(&replaced, describe_replacement)?;
         return Ok(Answered::Done);
     }
+
     let state: ChildState = match &args.choose {
         Some(name) => {
             request(&client, "state", Method::POST, &format!("{path}?choose={name}"), None).await?
         }
         None => request(&client, "state", Method::GET, &path, None).await?,
     };
+
     if args.bare {
         print(&(printable_json(bare(&state)?) + "\n"))?;
         return Ok(Answered::Done);
@@ -134,6 +139,7 @@ fn bare(state: &ChildState) -> Result<&str, ClientError> {
         None if state.is_missing => return Err(none(format!("the checkpoint of {id} is missing"))),
         None => return Err(none(format!("{id} has no stored state"))),
     };
+
     let Some(fields) = entity_fields(json) else { return Ok(json) };
     let own = fields.get("state").copied().map(RawValue::get);
     own.ok_or_else(|| none(format!("{id} has been deleted, or was never written")))
@@ -154,8 +160,9 @@ async fn request<T: DeserializeOwned>(
     let result = if method == Method::GET {
         client.agent.request(method, path, body).await
     } else {
-        client.agent.request_within(TIMEOUT, method, path, body).await.map(|(_, it)| it)
+        client.agent.request_within(TIMEOUT, method, path, body).await.map(|(_, response)| response)
     };
+
     match result {
         Err(ClientError::Refused { error, code })
             if code == "method_not_allowed"
@@ -203,10 +210,11 @@ fn confirmation(choice: &str) -> String {
 
 fn to_text(state: &ChildState) -> String {
     let id = printable_name(state.id.as_str());
-    let current = state.current.iter().map(|it| row("current", it));
+    let current = state.current.iter().map(|version| row("current", version));
     let mut forks: Vec<_> = state.forks.iter().collect();
-    forks.sort_by_key(|it| Reverse(it.retained_at_ms));
-    let rows: Vec<_> = current.chain(forks.into_iter().map(|it| row(&it.name, it))).collect();
+    forks.sort_by_key(|fork| Reverse(fork.retained_at_ms));
+    let rows: Vec<_> = current.chain(forks.into_iter().map(|fork| row(&fork.name, fork))).collect();
+
     let summary = match (state.is_missing, &state.current) {
         (true, _) => format!(
             "the checkpoint of {id} is missing: restore a snapshot, or let it start without state with --choose empty\n"
@@ -224,8 +232,10 @@ fn to_text(state: &ChildState) -> String {
     } else {
         table(["NAME", "CHECKPOINTS", "RETAINED SINCE", "STATE"], &rows)
     };
-    let fields = state.current.as_ref().and_then(|it| entity_fields(it.state.get()));
-    let has_items = fields.is_some_and(|it| it.contains_key("outbox") || it.contains_key("inbox"));
+
+    let fields = state.current.as_ref().and_then(|current| entity_fields(current.state.get()));
+    let has_items =
+        fields.is_some_and(|fields| fields.contains_key("outbox") || fields.contains_key("inbox"));
     let items =
         if has_items { "\n--items lists its pending messages, effects and results\n" } else { "" };
     format!("{summary}{table}{hint}{items}")
@@ -233,13 +243,13 @@ fn to_text(state: &ChildState) -> String {
 
 fn row(name: &str, version: &StateVersion) -> [String; 4] {
     // The formatter cannot print a time after the year 9999.
-    let retained = version.retained_at_ms.filter(|it| *it < 1 << 47);
+    let retained = version.retained_at_ms.filter(|millis| *millis < 1 << 47);
     let retained =
-        retained.map(|it| format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(it)));
+        retained.map(|millis| format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis)));
     [
         printable(name),
         version.checkpoints.to_string(),
-        retained.map(|it| it.to_string()).unwrap_or_default(),
+        retained.map(|time| time.to_string()).unwrap_or_default(),
         printable(&preview(version.state.get())),
     ]
 }

@@ -23,6 +23,7 @@ pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
         }
         response => response?,
     };
+
     client.show(&status, to_text)?;
     Ok(if status.healthy { Answered::Done } else { Answered::NeedsAttention })
 }
@@ -31,26 +32,30 @@ fn to_text(status: &ClusterStatus) -> String {
     let members = counts(&status.members);
     let children = counts(&status.children);
     let notices: Vec<_> =
-        status.notices.iter().map(|it| format!("notice:   {}\n", printable(it))).collect();
-    let voters = status.quorum.as_ref().map(|it| format!("voters:   {it}\n")).unwrap_or_default();
+        status.notices.iter().map(|notice| format!("notice:   {}\n", printable(notice))).collect();
+    let voters =
+        status.quorum.as_ref().map(|quorum| format!("voters:   {quorum}\n")).unwrap_or_default();
     let sharded: Vec<_> = status
         .sharded
         .iter()
-        .map(|it| format!("sharded:  {}\n", printable(&it.to_string())))
+        .map(|counts| format!("sharded:  {}\n", printable(&counts.to_string())))
         .collect();
     let details = [sharded, notices].concat().concat();
     let summary = format!("members:  {members}\n{voters}children: {children}\n{details}\n");
+
     let heading = match status.problems.len().saturating_add(status.omitted) {
         0 => return summary + "nothing needs attention\n",
         1 => "1 problem needs attention".to_owned(),
         total => format!("{total} problems need attention"),
     };
+
     let rows: Vec<_> = status.problems.iter().map(row).collect();
     let problems = table(["CHILD", "MEMBER", "PROBLEM"], &rows);
     let more = match status.omitted {
         0 => String::new(),
         omitted => format!("and {omitted} more; `pogo children` lists all children\n"),
     };
+
     // Never suggest `pogo stop` here: it would delete a listed child that has not ended.
     let hint = if status.children.contains_key("failed") {
         "\n`pogo logs ID` shows a program's output, and `pogo lookup ID` how to repeat or dismiss a failed job\n"
@@ -61,7 +66,8 @@ fn to_text(status: &ClusterStatus) -> String {
 }
 
 fn counts(by_status: &BTreeMap<String, usize>) -> String {
-    let parts: Vec<_> = by_status.iter().map(|(status, n)| format!("{n} {status}")).collect();
+    let parts: Vec<_> =
+        by_status.iter().map(|(status, count)| format!("{count} {status}")).collect();
     if parts.is_empty() { "none".to_owned() } else { printable(&parts.join(", ")) }
 }
 

@@ -22,8 +22,9 @@ pub(super) fn table_with_limits<const N: usize>(
     let head = head.map(str::to_owned);
     let rows: Vec<[String; N]> = std::iter::once(&head)
         .chain(rows)
-        .map(|row| row.each_ref().map(|it| printable(it)))
+        .map(|row| row.each_ref().map(|cell| printable(cell)))
         .collect();
+
     let mut widths = [0; N];
     for row in &rows {
         for ((width, text), limit) in widths.iter_mut().zip(row).zip(limits) {
@@ -33,6 +34,7 @@ pub(super) fn table_with_limits<const N: usize>(
             }
         }
     }
+
     rows.iter().map(|row| line(row, &widths)).collect()
 }
 

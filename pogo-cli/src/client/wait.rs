@@ -59,14 +59,16 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
     let deadline = Instant::now() + args.timeout;
     let mut settled = None;
     let mut noted = Instant::now();
+
     loop {
         let polled = Instant::now();
-        let (reason, failing) =
-            match timeout_at(deadline.max(polled + MIN_POLL_TIME), poll(client)).await {
-                Ok(Err(error)) if is_starting(&error) => (Some(error.to_string()), None),
-                Ok(result) => result?,
-                Err(_) => (Some("the agent does not respond".to_owned()), None),
-            };
+        let poll_deadline = deadline.max(polled + MIN_POLL_TIME);
+        let (reason, failing) = match timeout_at(poll_deadline, poll(client)).await {
+            Ok(Err(error)) if is_starting(&error) => (Some(error.to_string()), None),
+            Ok(result) => result?,
+            Err(_) => (Some("the agent does not respond".to_owned()), None),
+        };
+
         if let Some(reason) = reason {
             settled = None;
             if Instant::now() >= deadline {
@@ -76,6 +78,7 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
                     "it is not safe to stop a member after {timeout:?}: {reason}"
                 )));
             }
+
             if noted.elapsed() >= NOTE_INTERVAL {
                 note(format_args!("waiting: {reason}"));
                 noted = polled;
@@ -91,6 +94,7 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
             client.show(&result, |_| text)?;
             return Ok(Answered::Done);
         }
+
         pause_after(polled).await;
     }
 }
@@ -110,8 +114,10 @@ async fn poll(client: &Client) -> Result<(Option<String>, Option<String>), Clien
 
 /// Describes the children that need attention, if there are any.
 fn failing_children(status: &ClusterStatus) -> Option<String> {
-    let mut problems =
-        status.problems.iter().filter_map(|it| Some((it.child.as_ref()?, &it.reason)));
+    let mut problems = status
+        .problems
+        .iter()
+        .filter_map(|problem| Some((problem.child.as_ref()?, &problem.reason)));
     let (first, reason) = problems.next()?;
 
     let subject = match problems.count() + status.omitted {
@@ -125,24 +131,29 @@ fn failing_children(status: &ClusterStatus) -> Option<String> {
 async fn obstacle(client: &Client, status: &ClusterStatus) -> Result<Option<String>, ClientError> {
     let children = awaited_children(client).await?;
     let exposed = exposed_replicas(&children);
-    let changing = children.iter().find(|it| is_disrupted(it) && problem(it).is_none());
-    let unready = changing.or_else(|| exposed.iter().copied().find(|it| !is_ready(it)));
+    let changing = children.iter().find(|child| is_disrupted(child) && problem(child).is_none());
+    let unready = changing.or_else(|| exposed.iter().copied().find(|replica| !is_ready(replica)));
+
     // A change that some members do not name yet needs the rest of this rolling restart.
-    let mode_change = status.mode_changes.iter().find(|it| it.is_agreed).map(ToString::to_string);
+    let mode_change =
+        status.mode_changes.iter().find(|change| change.is_agreed).map(ToString::to_string);
     if let Some(reason) = member_obstacle(status).or(mode_change).or_else(|| unready.map(describe))
     {
         return Ok(Some(reason));
     }
+
     for child in exposed {
         let path = format!("{}/explain", path_of(child.id.as_str())?);
         let explanation: Explanation = match client.agent.request(Method::GET, &path, None).await {
             Err(error) if is_absent(&error) => continue,
             result => result?,
         };
-        if let Some(owner) = explanation.owner.filter(|it| Some(it) != child.member.as_ref()) {
+        if let Some(owner) = explanation.owner.filter(|owner| Some(owner) != child.member.as_ref())
+        {
             return Ok(Some(format!("{} has yet to move to {owner}", child.id)));
         }
     }
+
     match client.agent.text("/readyz/rollout").await {
         // An agent of 0.5.0 or earlier lacks this probe.
         Err(ClientError::Refused { code, .. }) if code == "not_found" => Ok(None),
@@ -167,28 +178,31 @@ fn describe(child: &ChildInfo) -> String {
 }
 
 fn member_obstacle(status: &ClusterStatus) -> Option<String> {
-    let of_members = status.problems.iter().filter(|it| it.child.is_none());
+    let of_members = status.problems.iter().filter(|problem| problem.child.is_none());
     let mut serious =
-        of_members.filter(|it| !matches!(&*it.status, "store-filling" | "reload-failed"));
-    serious.find_map(|it| Some(format!("member {}: {}", it.member.as_ref()?, it.reason))).or_else(
-        || {
-            let changing =
-                ["joining", "draining"].into_iter().find(|it| status.members.contains_key(*it));
-            changing.map(|it| format!("a member is {it}"))
-        },
-    )
+        of_members.filter(|problem| !matches!(&*problem.status, "store-filling" | "reload-failed"));
+    let reason = serious.find_map(|problem| {
+        Some(format!("member {}: {}", problem.member.as_ref()?, problem.reason))
+    });
+
+    reason.or_else(|| {
+        let changing =
+            ["joining", "draining"].into_iter().find(|state| status.members.contains_key(*state));
+        changing.map(|state| format!("a member is {state}"))
+    })
 }
 
 /// Returns the replicas of the groups that have ready replicas on fewer than two members.
 fn exposed_replicas(children: &[ChildInfo]) -> Vec<&ChildInfo> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for child in children.iter().filter(|it| !is_suspended(it)) {
+    for child in children.iter().filter(|child| !is_suspended(child)) {
         if let Some(group) = child.labels.get(REPLICA_OF) {
             groups.entry(group).or_default().push(child);
         }
     }
+
     groups.retain(|_, replicas| {
-        let members = replicas.iter().filter(|it| is_ready(it)).map(|it| &it.member);
+        let members = replicas.iter().filter(|child| is_ready(child)).map(|child| &child.member);
         replicas.len() > 1 && members.collect::<BTreeSet<_>>().len() < 2
     });
     groups.into_values().flatten().collect()

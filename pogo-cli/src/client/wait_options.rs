@@ -41,11 +41,12 @@ impl WaitOptions {
             .help("Restart up to N children at a time, as far as their groups allow, and stop if one does not become healthy")
             .value_parser(batch_size)
             .group("waiting");
-        pogo.mut_subcommand("pause", |it| it.arg(wait("stop")))
-            .mut_subcommand("resume", |it| until_healthy(it, "2s"))
-            .mut_subcommand("replace", |it| until_healthy(it, "2s"))
-            .mut_subcommand("restart", |it| {
-                until_healthy(it, "2s, or at least 10s with --rolling").arg(rolling)
+
+        pogo.mut_subcommand("pause", |pause| pause.arg(wait("stop")))
+            .mut_subcommand("resume", |resume| until_healthy(resume, "2s"))
+            .mut_subcommand("replace", |replace| until_healthy(replace, "2s"))
+            .mut_subcommand("restart", |restart| {
+                until_healthy(restart, "2s, or at least 10s with --rolling").arg(rolling)
             })
     }
 
@@ -54,6 +55,7 @@ impl WaitOptions {
         let Some(("pause" | "resume" | "replace" | "restart", given)) = pogo.subcommand() else {
             return Self::default();
         };
+
         let time = |name| given.try_get_one::<Duration>(name).ok().flatten().copied();
         let rolling = given.try_get_one::<NonZeroUsize>("rolling").ok().flatten().copied();
         let wait = time("wait").or_else(|| rolling.map(|_| DEFAULT_TIMEOUT));

@@ -171,6 +171,7 @@ impl Children {
             entry.text.contains(&search)
                 || self.notes.get(&entry.info.id).is_some_and(|note| note.contains(&search))
         };
+
         let all =
             sharded.iter().chain(self.listed.values()).chain(self.found.iter().filter(is_found));
         let mut matches: Vec<_> = all.filter(is_match).collect();
@@ -207,6 +208,7 @@ impl Children {
         *top = (*top).min(matches.len().saturating_sub(height));
         let visible = matches.iter().skip(*top).take(height);
         let has_app_status = visible.clone().any(|entry| entry.info.finding.is_some());
+
         let rows = visible.map(|Entry { info, sharded, .. }| match sharded {
             Some(columns) => cells(columns),
             None => cells(&display::child_with_note(info, self.notes.get(&info.id))),

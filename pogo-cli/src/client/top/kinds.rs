@@ -47,10 +47,12 @@ impl KindTables {
         if !summary.kinds.iter().any(|kind| kind.is_entity) {
             return Self::default();
         }
+
         let mut kinds: Vec<_> = summary.kinds.iter().collect();
         kinds.sort_by_key(|kind| !kind.is_entity);
         let mut busiest: Vec<_> = kinds.iter().flat_map(|kind| &kind.busiest).collect();
         busiest.sort_by(|a, b| b.busy.total_cmp(&a.busy));
+
         let scope = if summary.unreported.is_empty() {
             "whole cluster".to_owned()
         } else {
@@ -96,6 +98,7 @@ impl KindTables {
         } else {
             Layout::vertical([Constraint::Fill(1), Constraint::Length(below)]).areas(area)
         };
+
         let height = usize::from(kinds.height).saturating_sub(FRAME_LINES);
         let mut block = Block::bordered().title(self.title.as_str());
         let lines: Vec<_> = if let Some(top) = top {
@@ -108,6 +111,7 @@ impl KindTables {
             }
             self.most_important(height)
         };
+
         let widths = [7, 7, 9, 6, 6, 6, 7, 7].map(Constraint::Length);
         let table = Table::new(
             lines.into_iter().map(kind_row),
@@ -167,14 +171,16 @@ fn lines_of(kind: &KindSummary) -> Vec<KindLine> {
         kind.running.to_string(),
         idle_count(kind),
         kind.unhealthy.to_string(),
-        total(|it| it.per_second),
-        total(|it| it.errors_per_second),
-        total(|it| it.rejections_per_second),
+        total(|handler| handler.per_second),
+        total(|handler| handler.errors_per_second),
+        total(|handler| handler.rejections_per_second),
         String::new(),
         String::new(),
     ];
+
     let handlers = kind.handlers.iter().map(|handler| {
-        let busier = kind.handlers.iter().filter(|it| it.per_second > handler.per_second).count();
+        let busier =
+            kind.handlers.iter().filter(|other| other.per_second > handler.per_second).count();
         let texts = [
             format!("  {}", printable(&handler.handler)),
             String::new(),
@@ -189,6 +195,7 @@ fn lines_of(kind: &KindSummary) -> Vec<KindLine> {
         // A failing handler matters more than a busy one.
         KindLine { texts, rank: if handler.errors_per_second > 0.0 { 1 } else { busier + 2 } }
     });
+
     [KindLine { texts, rank: 0 }].into_iter().chain(handlers).collect()
 }
 

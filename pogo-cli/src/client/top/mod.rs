@@ -58,8 +58,9 @@ async fn follow(
     let mut updates = pin!(polls::updates(client, queries));
     let mut drawn = Instant::now();
     let mut due = Some(drawn);
+
     loop {
-        if due.is_some_and(|it| it <= Instant::now()) {
+        if due.is_some_and(|time| time <= Instant::now()) {
             terminal.draw(|frame| view.draw(frame))?;
             drawn = Instant::now();
             due = view.shows_relative_times().then(|| drawn + CLOCK_TICK);
@@ -68,6 +69,7 @@ async fn follow(
                 query.send_replace(wanted);
             }
         }
+
         let has_changed = tokio::select! {
             event = input.recv() => match event {
                 Some(Event::Key(key)) if view.press(key) => return Ok(Answered::Done),

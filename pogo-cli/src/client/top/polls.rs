@@ -47,7 +47,9 @@ fn kinds(client: &Client) -> impl Stream<Item = Update> {
         sleep(delay).await;
         match client.agent.request(Method::GET, "/v1/kinds", None).await {
             Err(ClientError::Refused { error, .. }) if is_unknown_route(&error) => None,
-            result => Some((Update::Kinds(result.map_err(|it| it.to_string())), KINDS_INTERVAL)),
+            result => {
+                Some((Update::Kinds(result.map_err(|error| error.to_string())), KINDS_INTERVAL))
+            }
         }
     })
 }
@@ -75,10 +77,11 @@ fn found(client: &Client, queries: watch::Receiver<Option<String>>) -> impl Stre
                 break path;
             }
         };
+
         let began = Instant::now();
         let result = client.agent.request(Method::GET, &path, None).await;
         // The agent examines all children, so a slow response lengthens the interval.
         let interval = SEARCH_INTERVAL + began.elapsed() * 10;
-        Some((Update::Found(result.map_err(|it| it.to_string())), (queries, interval)))
+        Some((Update::Found(result.map_err(|error| error.to_string())), (queries, interval)))
     })
 }

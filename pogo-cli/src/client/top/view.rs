@@ -67,8 +67,8 @@ impl View {
             "snapshot" => {
                 let all: Snapshot = serde_json::from_value(event).ok()?;
                 self.children.roles = Roles::new(&all.members);
-                let member = |it: MemberView| (it.id.name.to_string(), it);
-                self.members = all.members.into_iter().map(member).collect();
+                let by_name = |member: MemberView| (member.id.name.to_string(), member);
+                self.members = all.members.into_iter().map(by_name).collect();
                 self.children.replace(all.children);
                 self.is_live = true;
             }
@@ -90,8 +90,9 @@ impl View {
         match update {
             Update::Kinds(Ok(mut summary)) => {
                 summary.kinds.retain(|kind| !self.children.hides_kind(&kind.kind));
-                let entities = summary.kinds.iter().filter(|it| it.is_entity);
-                self.children.set_entity_kinds(entities.map(|it| it.kind.clone()).collect());
+                let entities = summary.kinds.iter().filter(|kind| kind.is_entity);
+                self.children
+                    .set_entity_kinds(entities.map(|entity| entity.kind.clone()).collect());
                 let has_changed = replace(&mut self.kinds, KindTables::new(&summary)) != self.kinds;
                 self.kinds_error.take().is_some() || has_changed
             }
@@ -150,6 +151,7 @@ impl View {
         if self.shows_only_kinds && !self.kinds.is_empty() {
             return self.kinds.draw(frame, area, Some(&mut self.top));
         }
+
         let most_members = if self.kinds.is_empty() { 8 } else { (area.height / 7).clamp(1, 8) };
         let members = u16::try_from(self.members.len()).unwrap_or(u16::MAX).min(most_members) + 3;
         // A search gives the whole height to its results.
@@ -158,6 +160,7 @@ impl View {
             if self.search.is_empty() { self.kinds.height(area.width).min(room) } else { 0 };
         let heights = [Constraint::Length(kinds), Constraint::Length(members), Constraint::Min(3)];
         let [kinds, members, children] = Layout::vertical(heights).areas(area);
+
         self.kinds.draw(frame, kinds, None);
         frame.render_widget(self.members_table(), members);
         self.children.draw(frame, children, &self.search, &mut self.top);
@@ -182,7 +185,8 @@ impl View {
         let loads = self.children.loads();
         let rows = self.members.iter().map(|(name, member)| {
             let count = loads.get(name.as_str()).copied().unwrap_or_default();
-            let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+            let labels: Vec<_> =
+                member.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
             cells(&[
                 name.clone(),
                 display::member_status(member),
@@ -191,6 +195,7 @@ impl View {
                 labels.join(","),
             ])
         });
+
         let title = format!(" members: {} ", self.members.len());
         Table::new(rows, [Constraint::Fill(1); 5])
             .header(head(["MEMBER", "STATUS", "CHILDREN", "VERSION", "LABELS"]))
