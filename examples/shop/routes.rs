@@ -53,7 +53,8 @@ fn failure<E: Debug>(error: EntityError<E>) -> Failure {
     let status = match error {
         EntityError::Missing => StatusCode::NOT_FOUND,
         EntityError::Rejected(_) | EntityError::KeyUsed => StatusCode::CONFLICT,
-        EntityError::NotApplied { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        EntityError::NotApplied { .. } if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
+        EntityError::NotApplied { .. } => StatusCode::UNPROCESSABLE_ENTITY,
         _ => StatusCode::GATEWAY_TIMEOUT, // the write may have been applied
     };
     (status, error.to_string())

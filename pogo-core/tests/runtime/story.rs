@@ -41,7 +41,7 @@ async fn deploy_names_the_job_its_cause_and_its_downtime() {
         "this member is leaving, and hands its work over member=release-1",
         "a member is leaving member=release-1",
         r#"handing over a job job=mailer member=release-1 to=release-2 cause="this member is leaving""#,
-        r#"took over a job job=mailer member=release-2 from=release-1 cause="that member is leaving" downtime_ms="#,
+        r#"took over a job job=mailer member=release-2 from=release-1 cause="that member is leaving" max_downtime_ms="#,
         "this member left the cluster member=release-1",
         "a member left member=release-1",
     ] {

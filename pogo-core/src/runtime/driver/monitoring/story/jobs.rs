@@ -62,6 +62,7 @@ impl Jobs {
         }
     }
 
+    /// Logs a start. The job may have worked during its grace period, so the time since its stop request only bounds its downtime.
     pub(super) fn on_started(
         &mut self,
         now: Timestamp,
@@ -78,8 +79,8 @@ impl Jobs {
             LastRun::Unremarkable if is_retry => {}
             LastRun::Unremarkable => tracing::info!(target: LOG, %job, %member, "started a job"),
             LastRun::StoppedHere { at } => {
-                let downtime_ms = now.since(at).as_millis();
-                tracing::info!(target: LOG, %job, %member, downtime_ms, "started a job again");
+                let max_downtime_ms = now.since(at).as_millis();
+                tracing::info!(target: LOG, %job, %member, max_downtime_ms, "started a job again");
             }
             LastRun::Elsewhere { member: from, stopped } => {
                 let cause = if members.is_leaving(&from) {
@@ -87,8 +88,8 @@ impl Jobs {
                 } else {
                     "planned move"
                 };
-                let downtime_ms = stopped.map(|at| now.since(at).as_millis());
-                tracing::info!(target: LOG, %job, %member, from = %Escaped(from), cause, downtime_ms, "took over a job");
+                let max_downtime_ms = stopped.map(|at| now.since(at).as_millis());
+                tracing::info!(target: LOG, %job, %member, from = %Escaped(from), cause, max_downtime_ms, "took over a job");
             }
             LastRun::Failed { member: from } => {
                 tracing::info!(target: LOG, %job, %member, from = %Escaped(from), cause = "that member failed", "took over a job");
