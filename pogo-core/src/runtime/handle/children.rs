@@ -2,6 +2,7 @@
 
 use super::{
     batch,
+    rows::commands::{delete_row, pause_row, restart_row, resume_row},
     supervisor::{Batch, Supervisor, unexpected},
 };
 use crate::{
@@ -109,7 +110,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn restart_child(&self, id: &ChildId) -> Result<bool, RequestError> {
-        if let Some(restart) = self.restart_row(id) {
+        if let Some(restart) = restart_row(&self.access(), id) {
             return restart.await;
         }
 
@@ -134,7 +135,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn pause_child(&self, id: &ChildId) -> Result<bool, RequestError> {
-        match self.pause_row(id) {
+        match pause_row(&self.access(), id) {
             Some(pause) => pause.await,
             None => exists(self.inner.request(Request::Pause(id.clone())).await?),
         }
@@ -149,7 +150,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn resume_child(&self, id: &ChildId) -> Result<bool, RequestError> {
-        match self.resume_row(id) {
+        match resume_row(&self.access(), id) {
             Some(resume) => resume.await,
             None => exists(self.inner.request(Request::Resume(id.clone())).await?),
         }
@@ -176,7 +177,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
     pub async fn terminate_child(&self, id: &ChildId) -> Result<Terminated, RequestError> {
-        if let Some(deletion) = self.delete_row(id) {
+        if let Some(deletion) = delete_row(&self.access(), id) {
             return deletion.await.map(terminated);
         }
 
@@ -199,7 +200,7 @@ impl<B> Supervisor<B> {
         let mut children = Vec::new();
         let mut deletions = Vec::new();
         for id in ids {
-            let deletion = self.delete_row(&id);
+            let deletion = delete_row(&self.access(), &id);
             children.extend(deletion.is_none().then_some(id));
             deletions.push(deletion);
         }

@@ -1,6 +1,6 @@
 //! Looks up and explains one child. [`Supervisor::try_explain`] and [`Supervisor::try_lookup`] choose between the node and a row.
 
-use super::supervisor::Supervisor;
+use super::{rows::listing::explain_row, supervisor::Supervisor};
 use crate::{
     id::ChildId,
     membership::MembershipError,
@@ -68,7 +68,7 @@ impl<B> Supervisor<B> {
     pub async fn why_unlisted(&self, id: &ChildId) -> Result<Option<String>, Stopped> {
         // This comes first, because a member that has just joined may learn meanwhile that the kind is sharded.
         let reason = self.why_not_in_view(id).await?;
-        let Some(row) = self.explain_row(id) else { return Ok(reason) };
+        let Some(row) = explain_row(&self.access(), id) else { return Ok(reason) };
 
         match row.await {
             Ok(_) => Ok(None),
@@ -82,7 +82,7 @@ impl<B> Supervisor<B> {
         &self,
         id: &ChildId,
     ) -> Result<Option<ChildInfo>, LookupError> {
-        match self.explain_row(id) {
+        match explain_row(&self.access(), id) {
             Some(row) => Ok(row.await?.map(|explanation| explanation.child)),
             None => Ok(self.lookup_child(id).await?),
         }
@@ -93,7 +93,7 @@ impl<B> Supervisor<B> {
         &self,
         id: &ChildId,
     ) -> Result<Option<Explanation>, LookupError> {
-        match self.explain_row(id) {
+        match explain_row(&self.access(), id) {
             Some(row) => row.await,
             None => Ok(self.explain_child(id).await?),
         }

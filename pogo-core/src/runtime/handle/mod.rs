@@ -20,6 +20,7 @@ pub(super) mod members;
 mod monitoring;
 
 mod absence;
+pub(super) mod access;
 pub(super) mod batch;
 pub(super) mod calls;
 pub(super) mod declared;
@@ -32,6 +33,7 @@ mod http_support;
 mod preflight;
 pub(super) mod process_exit;
 mod raw_streams;
+pub(super) mod rows;
 mod signals;
 mod stop_signal;
 pub(super) mod supervisor;

@@ -15,7 +15,7 @@ use crate::{
     id::Scope,
     node::{Reply, Request, RequestError},
     runtime::{
-        calls::router::Router,
+        calls::{homes::Homes, router::Router},
         child::kinds::Kinds,
         error::Stopped,
         messages::command::{Command, ask},
@@ -142,6 +142,10 @@ impl<B> Supervisor<B> {
             Some(MemberClock(clock)) => Arc::clone(clock),
             None => Arc::new(SystemClock::start_now()),
         }
+    }
+
+    pub(in crate::runtime) fn homes(&self) -> &Homes {
+        &self.inner.router.local_runs.homes
     }
 
     /// Returns a handle to the same supervisor with another `Backends` type, which only the builder

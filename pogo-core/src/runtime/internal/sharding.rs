@@ -19,8 +19,12 @@ use crate::{
         calls::error::CallError,
         child::{context::ChildContext, entity_support::EntitySettings, sharding::check_entity},
         error::Stopped,
-        handle::{child_ref::ChildRef, supervisor::Supervisor},
-        operations::{rows::census::ShardedKind, shards, snapshot::SnapshotError},
+        handle::{child_ref::ChildRef, rows::listing::list_rows, supervisor::Supervisor},
+        operations::{
+            rows::census::{ShardedKind, row_problems},
+            shards,
+            snapshot::SnapshotError,
+        },
         simulation::child_runner::{ChildKinds, ChildRunner},
     },
     spec::ChildSpec,
@@ -28,8 +32,8 @@ use crate::{
 pub use crate::{
     host::{OutboxRetry, OutboxStatus, Workload},
     runtime::{
-        handle::lookup::LookupError,
-        operations::rows::{census::RowProblems, listing::RowListing},
+        handle::{lookup::LookupError, rows::listing::RowListing},
+        operations::rows::census::RowProblems,
     },
 };
 
@@ -164,7 +168,7 @@ pub async fn list(
     member: &Supervisor<()>,
     listing: RowListing,
 ) -> Result<(Option<ChildId>, Vec<ChildInfo>), SnapshotError> {
-    member.list_rows(listing).await
+    Ok(list_rows(&member.access(), listing).await?)
 }
 
 /// Returns up to `limit` entities of each sort of problem that `counts` shows.
@@ -176,7 +180,7 @@ pub async fn problems(
     counts: &ShardedKind,
     limit: u32,
 ) -> Result<RowProblems, SnapshotError> {
-    member.row_problems(counts, limit).await
+    Ok(row_problems(&member.access(), counts, limit).await?)
 }
 
 /// Returns the number of running entities of each sharded kind that `member` runs, and its limit for all of them.
@@ -203,7 +207,8 @@ pub fn leads(member: &Supervisor<()>, kind: &Kind) -> bool {
 /// # Errors
 /// Fails if the store has no rows or does not respond.
 pub async fn purge_tombstones(member: &Supervisor<()>) -> Result<(), SnapshotError> {
-    member.ask_rows(RowRequest::Purge).await.map(drop)
+    member.access().ask_rows(RowRequest::Purge).await?;
+    Ok(())
 }
 
 /// Gives a manually driven member a backend with rows. Call this after `with_supervisor`, with a seed that no other process has.

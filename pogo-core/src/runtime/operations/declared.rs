@@ -73,7 +73,7 @@ async fn apply_list(declared: &DeclaredSet, supervisor: &Supervisor<()>, revisio
     let set = Some(declared.name.clone());
     let revision = Some(revision);
     let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
-    match apply::run(supervisor.clone(), Caller::Declaration, declared.specs.clone(), &options)
+    match apply::run(supervisor.access(), Caller::Declaration, declared.specs.clone(), &options)
         .await
     {
         Ok(report) => report.superseded_by.is_none(),

@@ -6,9 +6,8 @@ use bytes::Bytes;
 
 use super::snapshot::SnapshotError;
 use crate::{
-    membership::{Expect, Put},
     node::Feature,
-    record::{Key, Record, Stage, Stamp, Version},
+    record::{Key, Record, Stamp},
     runtime::{error::Stopped, handle::supervisor::Supervisor},
 };
 
@@ -38,7 +37,8 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn deploy_records(&self, slots: usize) -> Result<Vec<Option<Record>>, SnapshotError> {
-        self.retrying(|| self.get_records((0..slots).map(key).collect())).await
+        let member = &self.access();
+        Ok(member.retrying(|| member.get_records((0..slots).map(key).collect())).await?)
     }
 
     /// Reads one deploy record from the backend.
@@ -50,7 +50,8 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn deploy_record(&self, slot: usize) -> Result<Option<Record>, SnapshotError> {
-        Ok(self.retrying(|| self.get_records(vec![key(slot)])).await?.pop().flatten())
+        let member = &self.access();
+        Ok(member.retrying(|| member.get_records(vec![key(slot)])).await?.pop().flatten())
     }
 
     /// Replaces the deploy record that has the stamp `stored`, or deletes it if `value` is `None`. Returns `false` if
@@ -68,22 +69,6 @@ impl<B> Supervisor<B> {
         stored: Option<Stamp>,
         value: Option<Bytes>,
     ) -> Result<bool, SnapshotError> {
-        self.replace_record(key(slot), stored, value).await
-    }
-
-    /// Like [`replace_deploy_record`](Self::replace_deploy_record), for any key.
-    pub(super) async fn replace_record(
-        &self,
-        key: Key,
-        stored: Option<Stamp>,
-        value: Option<Bytes>,
-    ) -> Result<bool, SnapshotError> {
-        let now = self.clock().now().wall.as_millis();
-        let hlc = stored.map_or(now, |it| now.max(it.version.hlc.saturating_add(1)));
-        let version = Version::of(hlc, self.me().await?.id.boot, value.as_deref());
-        let record = Record { stamp: Stamp { version, stage: Stage::Live }, value };
-        let expect = stored.map_or(Expect::Absent, Expect::Exactly);
-        let puts = [Put { key, record, expect }];
-        Ok(self.retrying(|| self.put_records(&puts)).await?.is_empty())
+        Ok(self.access().replace_record(key(slot), stored, value).await?)
     }
 }

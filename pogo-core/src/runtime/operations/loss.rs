@@ -5,14 +5,23 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{rows::mismatch, shards::own_homes, snapshot::SnapshotError};
+use super::{
+    shards::own_homes,
+    snapshot::{
+        SnapshotError,
+        row_targets::{close_kinds, open_kinds},
+    },
+};
 use crate::{
     LOG,
     id::Kind,
     membership::rows::{Loss, RowRequest, RowResponse},
     mutant::is_mutated,
     record::{Key, Record, Stamp},
-    runtime::{handle::supervisor::Supervisor, messages::command::Command},
+    runtime::handle::{
+        access::{Access, AccessError, rows::mismatch},
+        supervisor::Supervisor,
+    },
     store::LOSS_KEY,
 };
 
@@ -139,10 +148,11 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn data_losses(&self) -> Result<Vec<DataLoss>, SnapshotError> {
-        self.check_synced().await?;
-        self.record_loss().await?;
+        let member = &self.access();
+        member.check_synced().await?;
+        record_loss(member).await?;
 
-        let stored = self.get_records(vec![Key::new(LOSS_KEY)]).await?.pop().flatten();
+        let stored = member.get_records(vec![Key::new(LOSS_KEY)]).await?.pop().flatten();
         let kinds = LossRecord::decode(stored.as_ref()).kinds.into_iter();
         Ok(kinds.map(|(kind, consequence)| DataLoss { kind, consequence }).collect())
     }
@@ -156,123 +166,125 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// If the future is dropped, the loss may or may not be accepted. Repeat the call.
     pub async fn accept_loss(&self) -> Result<Vec<Kind>, SnapshotError> {
-        self.retrying(|| self.record_loss()).await?;
+        let member = &self.access();
+        member.retrying(|| record_loss(member)).await?;
 
-        let before = self.change_loss_record(LossRecord::clear).await?;
+        let before = change_loss_record(member, LossRecord::clear).await?;
         if self.unfinished_restore().await?.is_none() {
-            self.open_kinds().await?;
+            open_kinds(member).await?;
         }
         Ok(before.kinds.into_keys().collect())
     }
+}
 
-    /// Records the loss that this process has detected, if any. Until then, its backend refuses to serve rows.
-    pub(super) async fn record_loss(&self) -> Result<(), SnapshotError> {
-        if !self.homes().has_rows() {
-            return Ok(());
+/// Records the loss that this process has detected, if any. Until then, its backend refuses to serve rows.
+pub(super) async fn record_loss(member: &Access) -> Result<(), AccessError> {
+    if !member.homes().has_rows() {
+        return Ok(());
+    }
+
+    let mut recorded = None;
+    while let Some(loss) = unrecorded_loss(member, recorded).await? {
+        let kinds = affected_kinds(member, loss).await?;
+        if !is_mutated("loss closes no kind") {
+            change_loss_record(member, |record| record.add(loss.generation, &kinds)).await?;
         }
 
-        let mut recorded = None;
-        while let Some(loss) = self.unrecorded_loss(recorded).await? {
-            let kinds = self.affected_kinds(loss).await?;
-            if !is_mutated("loss closes no kind") {
-                self.change_loss_record(|record| record.add(loss.generation, &kinds)).await?;
-            }
+        // Only a kind with a home can be closed. Without one, reads would find no entities.
+        member.put_homes(&own_homes(member)).await?;
+        close_lost_kinds(member).await?;
+        recorded = Some(loss);
+    }
+    Ok(())
+}
 
-            // Only a kind with a home can be closed. Without one, reads would find no entities.
-            self.put_homes(&own_homes(self)).await?;
-            self.close_lost_kinds().await?;
-            recorded = Some(loss);
+/// Records the kinds whose forks the store has lost. The status has reported those forks until now.
+async fn record_lost_forks(member: &Access) -> Result<(), AccessError> {
+    let kinds = member.read(|node| node.kinds_with_lost_forks().clone()).await?;
+    if kinds.is_empty() {
+        return Ok(());
+    }
+
+    let add = |record: &mut LossRecord| {
+        for kind in &kinds {
+            record.kinds.entry(kind.clone()).or_insert(Consequence::LostForks);
         }
-        Ok(())
+    };
+    change_loss_record(member, add).await.map(drop)
+}
+
+async fn unrecorded_loss(
+    member: &Access,
+    recorded: Option<Loss>,
+) -> Result<Option<Loss>, AccessError> {
+    let response = member.ask_rows(RowRequest::Loss { recorded }).await?;
+    if let RowResponse::Loss(loss) = response { Ok(loss) } else { Err(mismatch()) }
+}
+
+async fn affected_kinds(
+    member: &Access,
+    loss: Loss,
+) -> Result<BTreeMap<Kind, Consequence>, AccessError> {
+    // A kind without a home has lost all its rows. That is more than the operator has accepted.
+    let own = own_homes(member).into_iter().map(|home| home.kind);
+    let known = member.homes().sharded_kinds().into_iter().chain(own);
+    let mut kinds: BTreeMap<_, _> = known.map(|kind| (kind, Consequence::Closed)).collect();
+
+    let consequence = if loss.is_accepted { Consequence::RolledBack } else { Consequence::Closed };
+    kinds.extend(member.stored_homes().await?.into_iter().map(|home| (home.kind, consequence)));
+    Ok(kinds)
+}
+
+/// Closes the kinds that the record names as closed. The member that has written it may have crashed before this step.
+pub(super) async fn close_lost_kinds(member: &Access) -> Result<(), AccessError> {
+    let lost = loss_record(member).await?.closed_kinds();
+    if lost.is_empty() || member.stored_homes().await?.is_empty() {
+        return Ok(());
     }
 
-    /// Records the kinds whose forks the store has lost. The status has reported those forks until now.
-    async fn record_lost_forks(&self) -> Result<(), SnapshotError> {
-        let kinds = self.read(|node| node.kinds_with_lost_forks().clone()).await?;
-        if kinds.is_empty() {
-            return Ok(());
-        }
+    tracing::warn!(target: LOG, kinds = ?lost, "sharded kinds are closed, because the store has lost data; see `pogo status`");
+    close_kinds(member, lost).await
+}
 
-        let add = |record: &mut LossRecord| {
-            for kind in &kinds {
-                record.kinds.entry(kind.clone()).or_insert(Consequence::LostForks);
-            }
-        };
-        self.change_loss_record(add).await.map(drop)
-    }
+pub(super) async fn loss_record(member: &Access) -> Result<LossRecord, AccessError> {
+    Ok(read_loss_record(member).await?.1)
+}
 
-    async fn unrecorded_loss(&self, recorded: Option<Loss>) -> Result<Option<Loss>, SnapshotError> {
-        let response = self.ask_rows(RowRequest::Loss { recorded }).await?;
-        if let RowResponse::Loss(loss) = response { Ok(loss) } else { Err(mismatch()) }
-    }
+async fn read_loss_record(member: &Access) -> Result<(Option<Stamp>, LossRecord), AccessError> {
+    let stored =
+        member.retrying(|| member.get_records(vec![Key::new(LOSS_KEY)])).await?.pop().flatten();
+    Ok((stored.as_ref().map(|record| record.stamp), LossRecord::decode(stored.as_ref())))
+}
 
-    async fn affected_kinds(
-        &self,
-        loss: Loss,
-    ) -> Result<BTreeMap<Kind, Consequence>, SnapshotError> {
-        // A kind without a home has lost all its rows. That is more than the operator has accepted.
-        let own = own_homes(self).into_iter().map(|home| home.kind);
-        let known = self.homes().sharded_kinds().into_iter().chain(own);
-        let mut kinds: BTreeMap<_, _> = known.map(|kind| (kind, Consequence::Closed)).collect();
+/// Applies `change` with a compare-and-set, and returns the previous record.
+pub(super) async fn change_loss_record(
+    member: &Access,
+    change: impl Fn(&mut LossRecord),
+) -> Result<LossRecord, AccessError> {
+    loop {
+        let (stamp, before) = read_loss_record(member).await?;
+        let mut after = before.clone();
+        change(&mut after);
 
-        let consequence =
-            if loss.is_accepted { Consequence::RolledBack } else { Consequence::Closed };
-        kinds.extend(self.stored_homes().await?.into_iter().map(|home| (home.kind, consequence)));
-        Ok(kinds)
-    }
-
-    /// Closes the kinds that the record names as closed. The member that has written it may have crashed before this step.
-    pub(super) async fn close_lost_kinds(&self) -> Result<(), SnapshotError> {
-        let lost = self.loss_record().await?.closed_kinds();
-        if lost.is_empty() || self.stored_homes().await?.is_empty() {
-            return Ok(());
-        }
-
-        tracing::warn!(target: LOG, kinds = ?lost, "sharded kinds are closed, because the store has lost data; see `pogo status`");
-        self.close_kinds(lost).await
-    }
-
-    pub(super) async fn loss_record(&self) -> Result<LossRecord, SnapshotError> {
-        Ok(self.read_loss_record().await?.1)
-    }
-
-    async fn read_loss_record(&self) -> Result<(Option<Stamp>, LossRecord), SnapshotError> {
-        let stored =
-            self.retrying(|| self.get_records(vec![Key::new(LOSS_KEY)])).await?.pop().flatten();
-        Ok((stored.as_ref().map(|record| record.stamp), LossRecord::decode(stored.as_ref())))
-    }
-
-    /// Applies `change` with a compare-and-set, and returns the previous record.
-    pub(super) async fn change_loss_record(
-        &self,
-        change: impl Fn(&mut LossRecord),
-    ) -> Result<LossRecord, SnapshotError> {
-        loop {
-            let (stamp, before) = self.read_loss_record().await?;
-            let mut after = before.clone();
-            change(&mut after);
-
-            let value = Bytes::from(serde_json::to_vec(&after).unwrap_or_default());
-            if after == before
-                || self.replace_record(Key::new(LOSS_KEY), stamp, Some(value)).await?
-            {
-                return Ok(before);
-            }
+        let value = Bytes::from(serde_json::to_vec(&after).unwrap_or_default());
+        if after == before || member.replace_record(Key::new(LOSS_KEY), stamp, Some(value)).await? {
+            return Ok(before);
         }
     }
 }
 
 /// Waits for the member's next session, and records the loss that its join has detected, if any.
-pub(in crate::runtime) async fn record_after_rejoin(member: Supervisor<()>) {
+pub(in crate::runtime) async fn record_after_rejoin(supervisor: Supervisor<()>) {
+    let member = &supervisor.access();
     let record = || async {
         member.check_synced().await?;
-        member.record_loss().await?;
-        member.record_lost_forks().await
+        record_loss(member).await?;
+        record_lost_forks(member).await
     };
 
-    while let Err(SnapshotError::Backend(error)) = member.retrying(record).await {
+    while let Err(AccessError::Backend(error)) = member.retrying(record).await {
         tracing::debug!(target: LOG, %error, "a loss of data cannot be recorded yet");
-        if member.inner.ask(|reply| Command::Sleep(RETRY_DELAY, reply)).await.is_err() {
+        if member.sleep(RETRY_DELAY).await.is_err() {
             return;
         }
     }

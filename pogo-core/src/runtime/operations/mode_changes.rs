@@ -23,10 +23,7 @@ use crate::{
     },
     runtime::{
         error::Stopped,
-        handle::{
-            batch,
-            supervisor::{Batch, Supervisor},
-        },
+        handle::{access::Access, supervisor::Supervisor},
         messages::command::Command,
     },
     spec::{ChildSpec, Exclusivity},
@@ -43,7 +40,8 @@ const BATCH: usize = 64;
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Changes this member's entities whenever that is needed. Returns at once if the member names no mode.
-pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), Stopped> {
+pub(in crate::runtime) async fn maintain(supervisor: Supervisor<()>) -> Result<(), Stopped> {
+    let member = &supervisor.access();
     let mut last_error = None;
     let mut interval = WAIT_INTERVAL;
     while member.read(move |node| node.names_modes()).await? != Some(false) {
@@ -51,7 +49,7 @@ pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), S
             member.read(|node| (node.is_ready(), node.mode_changes())).await?;
         let all_wait = !changes.is_empty() && changes.iter().all(|it| it.waits_for.is_some());
         for change in changes.into_iter().filter(|it| it.waits_for.is_none()) {
-            let error = change_kind(&member, Arc::new(change)).await.err().map(|it| it.to_string());
+            let error = change_kind(member, Arc::new(change)).await.err().map(|it| it.to_string());
             if error.is_some() && error != last_error {
                 tracing::warn!(target: LOG, error, "cannot change the mode of entities; retrying");
             }
@@ -60,16 +58,12 @@ pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), S
         // A pass misses the entities that are moving, so the next one follows soon. Passes back off, because each scans all children.
         interval =
             if all_wait || !is_ready { WAIT_INTERVAL } else { CHECK_INTERVAL.min(interval * 2) };
-        pause(&member, interval).await?;
+        member.sleep(interval).await?;
     }
     Ok(())
 }
 
-async fn pause(member: &Supervisor<()>, time: Duration) -> Result<(), Stopped> {
-    member.inner.ask(|reply| Command::Sleep(time, reply)).await
-}
-
-async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result<(), Failure> {
+async fn change_kind(member: &Access, change: Arc<ModeChange>) -> Result<(), Failure> {
     let kind = &change.kind;
     let query = Arc::clone(&change);
     let ids = member.read(move |node| node.entities_to_change(&query)).await?;
@@ -79,7 +73,7 @@ async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result
         }
         return Ok(());
     }
-    let Some(settings) = member.inner.kinds.code(kind).and_then(|it| it.entity_settings()) else {
+    let Some(settings) = member.kinds().code(kind).and_then(|it| it.entity_settings()) else {
         return Ok(());
     };
     let named = settings.mode(kind).exclusivity;
@@ -95,11 +89,7 @@ async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result
                 entity = %Escaped(entity),
                 "the mode from `configure` depends on the name, so the entities of this kind keep their modes"
             );
-            return Ok(member
-                .inner
-                .commands
-                .send(Command::Signal(varies, true))
-                .or(Err(Stopped))?);
+            return Ok(member.send(Command::Signal(varies, true))?);
         }
         change_batch(member, &change, batch.into(), setting).await?;
     }
@@ -108,13 +98,13 @@ async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result
 
 /// Changes the mode of `ids`. The specs that calls have created then name `setting`.
 async fn change_batch(
-    member: &Supervisor<()>,
+    member: &Access,
     change: &Arc<ModeChange>,
     ids: Arc<[ChildId]>,
     setting: Exclusivity,
 ) -> Result<(), Failure> {
     // The change is not complete until the last copy below, although the specs have the new mode before that.
-    let _in_progress = signal(&change.kind, ids.len() as u64).map(|it| member.raise(it));
+    let _in_progress = signal(&change.kind, ids.len() as u64).map(|it| member.handle().raise(it));
     copy_to_voters(member, &ids).await?;
 
     let query = Arc::clone(change);
@@ -130,17 +120,17 @@ async fn change_batch(
         if has_stopped {
             break;
         }
-        pause(member, STOP_INTERVAL).await?;
+        member.sleep(STOP_INTERVAL).await?;
     }
     while copy_to_voters(member, &ids).await.is_err() {
-        pause(member, CHECK_INTERVAL).await?;
+        member.sleep(CHECK_INTERVAL).await?;
     }
     written
 }
 
 /// Gives the `setting` to the specs that calls have created. Switches all others, and the singletons, to `mode`.
 async fn write_specs(
-    member: &Supervisor<()>,
+    member: &Access,
     specs: &[(Arc<ChildSpec>, bool)],
     setting: Exclusivity,
     mode: Exclusivity,
@@ -148,8 +138,7 @@ async fn write_specs(
     let outdated =
         specs.iter().filter(|(it, is_on_demand)| *is_on_demand && it.exclusivity != Some(setting));
     let replaced = outdated.map(|(it, _)| ChildSpec::clone(it).exclusivity(setting)).collect();
-    for result in batch::start(&member.inner, replaced, StartMode::Replace, Batch::EachAlone).await
-    {
+    for result in member.start_each(replaced, StartMode::Replace).await {
         if !matches!(result, Err(StartChildError::NotFound { .. })) {
             result?;
         }
@@ -158,7 +147,7 @@ async fn write_specs(
     let mut switches = Vec::new();
     for (spec, is_on_demand) in specs {
         if !is_on_demand || setting == Exclusivity::Singleton {
-            switches.push(member.inner.request(Request::SwitchMode(spec.id.clone(), mode)));
+            switches.push(member.request(Request::SwitchMode(spec.id.clone(), mode)));
         }
     }
     for reply in join_all(switches).await {
@@ -170,18 +159,17 @@ async fn write_specs(
 }
 
 /// Reads the states and specs from all members, and writes them to all voters. A store needs no copies.
-async fn copy_to_voters(member: &Supervisor<()>, ids: &[ChildId]) -> Result<(), Failure> {
+async fn copy_to_voters(member: &Access, ids: &[ChildId]) -> Result<(), Failure> {
     let Some(voters) = member.read(move |node| node.replicating_voters()).await? else {
         return Ok(());
     };
-    let send = |request| member.inner.ask(|reply| Command::Backend(request, reply));
     let keys: Vec<_> = ids.iter().flat_map(SavedChild::keys).collect();
-    let answer = send(MembershipRequest::Get(keys.clone())).await?;
+    let answer = member.ask_backend(MembershipRequest::Get(keys.clone())).await?;
     let Answer::Got(records) = answer else { return Err(answer.into_error().into()) };
     let puts = keys.into_iter().zip(records);
     let puts =
         puts.filter_map(|(key, record)| Some(Put { key, record: record?, expect: Expect::Newer }));
-    let answer = send(MembershipRequest::PutToQuorum(puts.collect(), voters)).await?;
+    let answer = member.ask_backend(MembershipRequest::PutToQuorum(puts.collect(), voters)).await?;
     let Answer::Put(outcomes) = answer else { return Err(answer.into_error().into()) };
     if outcomes.contains(&PutOutcome::Ambiguous) {
         Err("a voter's disk cannot store the states".into())

@@ -231,7 +231,7 @@ impl Poller {
 
         *applied = None;
         let is_empty = specs.is_empty() && options.keep.is_empty();
-        match apply::run(member.clone(), caller, specs, &options).await {
+        match apply::run(member.access(), caller, specs, &options).await {
             Ok(report) if report.superseded_by.is_none() => {
                 if is_empty && !report.stopped.is_empty() {
                     warn_of_empty_list(set, report.stopped.len());

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     polled_list::poller_name,
-    rows::retirement::RetireError,
-    snapshot::{SnapshotError, unavailable},
+    rows::retirement::{RetireError, check_no_senders, check_unused},
+    snapshot::SnapshotError,
 };
 use crate::{
     id::{ChildId, Kind},
     node::{ChildInfo, Inspect, Listing},
-    runtime::handle::supervisor::Supervisor,
+    runtime::handle::access::{Access, unavailable},
     shard,
     shell::retire_command,
 };
@@ -22,54 +22,52 @@ const BATCH: usize = 250;
 /// The most kinds that get a notice.
 const MAX_NOTICES: usize = 20;
 
-impl<B> Supervisor<B> {
-    /// Retires a kind that is not sharded, together with the poller of its list.
-    pub(super) async fn retire_children(
-        &self,
-        kind: &Kind,
-        confirmed: Option<u64>,
-        mut progress: impl FnMut(u64),
-    ) -> Result<(), RetireError> {
-        self.retrying(|| self.check_synced()).await?;
-        let name = kind.clone();
-        let ids = self.read(move |node| children_of(node, &name)).await?;
-        if ids.is_empty() {
-            return Err(RetireError::NotSharded { kind: kind.clone() });
-        }
-
-        self.check_job_unused(kind).await?;
-        self.check_no_senders(kind, || progress(0)).await?;
-
-        let children = ids.len() as u64;
-        if confirmed.is_none_or(|count| count < children) {
-            return Err(RetireError::UnconfirmedChildren { kind: kind.clone(), children });
-        }
-
-        let mut deleted = 0;
-        for batch in ids.chunks(BATCH) {
-            if deleted > 0 {
-                self.check_job_unused(kind).await?;
-            }
-            for result in self.terminate_children(batch.to_vec()).await {
-                result.map_err(|error| {
-                    SnapshotError::from(unavailable(&format!("cannot stop a child: {error}")))
-                })?;
-            }
-
-            deleted += batch.len() as u64;
-            progress(deleted);
-        }
-        Ok(())
+/// Retires a kind that is not sharded, together with the poller of its list.
+pub(super) async fn retire_children(
+    member: &Access,
+    kind: &Kind,
+    confirmed: Option<u64>,
+    mut progress: impl FnMut(u64),
+) -> Result<(), RetireError> {
+    member.retrying(|| member.check_synced()).await?;
+    let name = kind.clone();
+    let ids = member.read(move |node| children_of(node, &name)).await?;
+    if ids.is_empty() {
+        return Err(RetireError::NotSharded { kind: kind.clone() });
     }
 
-    /// Fails if a member registers the kind, or the poller that would create its children again.
-    async fn check_job_unused(&self, kind: &Kind) -> Result<(), RetireError> {
-        self.check_unused(kind).await?;
+    check_job_unused(member, kind).await?;
+    check_no_senders(member, kind, || progress(0)).await?;
 
-        match Kind::new(poller_name(kind.as_str())) {
-            Ok(poller) => self.check_unused(&poller).await,
-            Err(_too_long) => Ok(()),
+    let children = ids.len() as u64;
+    if confirmed.is_none_or(|count| count < children) {
+        return Err(RetireError::UnconfirmedChildren { kind: kind.clone(), children });
+    }
+
+    let mut deleted = 0;
+    for batch in ids.chunks(BATCH) {
+        if deleted > 0 {
+            check_job_unused(member, kind).await?;
         }
+        for result in member.handle().terminate_children(batch.to_vec()).await {
+            result.map_err(|error| {
+                SnapshotError::from(unavailable(&format!("cannot stop a child: {error}")))
+            })?;
+        }
+
+        deleted += batch.len() as u64;
+        progress(deleted);
+    }
+    Ok(())
+}
+
+/// Fails if a member registers the kind, or the poller that would create its children again.
+async fn check_job_unused(member: &Access, kind: &Kind) -> Result<(), RetireError> {
+    check_unused(member, kind).await?;
+
+    match Kind::new(poller_name(kind.as_str())) {
+        Ok(poller) => check_unused(member, &poller).await,
+        Err(_too_long) => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroU16, time::Duration};
 
+use super::loss::{close_lost_kinds, record_loss};
 use crate::{
     LOG,
     id::{Kind, MemberId},
@@ -10,8 +11,10 @@ use crate::{
     runtime::{
         child::sharding::shard_spec,
         error::{StartError, Stopped},
-        handle::{directory::unsharded_member, supervisor::Supervisor},
-        messages::command::Command,
+        handle::{
+            access::Access, directory::unsharded_member, rows::forks::expire_forks,
+            supervisor::Supervisor,
+        },
     },
     shard::ShardArgs,
     spec::ChildSpec,
@@ -30,10 +33,11 @@ pub(in crate::runtime) fn count_on(backend: &str) -> NonZeroU16 {
 
 /// Checks that the entity kinds of a member that has just joined agree with their homes.
 pub(in crate::runtime) async fn admit(
-    member: &Supervisor<()>,
+    supervisor: &Supervisor<()>,
     backend: &'static str,
 ) -> Result<(), StartError> {
-    let kinds = &member.inner.kinds;
+    let member = &supervisor.access();
+    let kinds = member.kinds();
     if !member.homes().has_rows() {
         for (kind, _) in kinds.sharded() {
             tracing::warn!(target: LOG, %kind, backend, "this backend has no rows, so the entities of a sharded kind run as children");
@@ -55,9 +59,9 @@ pub(in crate::runtime) async fn admit(
     check_unsharded_kinds(member, &homes)
 }
 
-fn check_unsharded_kinds(member: &Supervisor<()>, homes: &[Home]) -> Result<(), StartError> {
+fn check_unsharded_kinds(member: &Access, homes: &[Home]) -> Result<(), StartError> {
     let reason = "the store has its entities as rows: add `sharded` to its attribute";
-    let unsharded = homes.iter().find(|it| member.inner.kinds.is_unsharded_entity(&it.kind));
+    let unsharded = homes.iter().find(|it| member.kinds().is_unsharded_entity(&it.kind));
     unsharded.map_or(Ok(()), |it| Err(refusal(&it.kind, &reason)))
 }
 
@@ -66,7 +70,7 @@ fn refusal(kind: &Kind, reason: &impl ToString) -> StartError {
 }
 
 /// Returns the homes that this member's sharded kinds get if the store has none.
-pub(super) fn own_homes<B>(member: &Supervisor<B>) -> Vec<Home> {
+pub(super) fn own_homes(member: &Access) -> Vec<Home> {
     let Some(new_count) = member.homes().new_count() else { return Vec::new() };
 
     let home = |kind: &Kind| {
@@ -74,11 +78,11 @@ pub(super) fn own_homes<B>(member: &Supervisor<B>) -> Vec<Home> {
         let shards = member.homes().count_of(kind).unwrap_or(new_count);
         Home { kind: kind.clone(), shards }
     };
-    member.inner.kinds.sharded().map(|(kind, _)| home(kind)).collect()
+    member.kinds().sharded().map(|(kind, _)| home(kind)).collect()
 }
 
 /// Makes rows the home of this member's sharded kinds, and returns all homes. This is idempotent.
-async fn record_homes(member: &Supervisor<()>) -> Result<Vec<Home>, StartError> {
+async fn record_homes(member: &Access) -> Result<Vec<Home>, StartError> {
     let wishes = own_homes(member);
     let Some(first) = wishes.first().map(|it| &it.kind) else { return Ok(Vec::new()) };
 
@@ -95,14 +99,14 @@ async fn record_homes(member: &Supervisor<()>) -> Result<Vec<Home>, StartError> 
     }
 
     // A new home would hide that the store has lost the old one.
-    member.record_loss().await.map_err(|error| refusal(first, &error))?;
+    record_loss(member).await.map_err(|error| refusal(first, &error))?;
 
     // A home stays until its retirement, so a member that will be refused must not record one.
     let stored = member.put_homes(&[]).await.map_err(|it| refusal(first, &it))?;
     check_unsharded_kinds(member, &stored)?;
 
     let homes = member.put_homes(&wishes).await.map_err(|it| refusal(first, &it))?;
-    member.close_lost_kinds().await.map_err(|error| refusal(first, &error))?;
+    close_lost_kinds(member).await.map_err(|error| refusal(first, &error))?;
 
     let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or move them to rows with a snapshot";
     let skipped = wishes.iter().find(|wish| homes.iter().all(|it| it.kind != wish.kind));
@@ -110,7 +114,8 @@ async fn record_homes(member: &Supervisor<()>) -> Result<Vec<Home>, StartError> 
 }
 
 /// Keeps the homes and the shards of this member's kinds in place until it stops, and expires their forks. This calls `Entity::configure`.
-pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), Stopped> {
+pub(in crate::runtime) async fn maintain(supervisor: Supervisor<()>) -> Result<(), Stopped> {
+    let member = &supervisor.access();
     let mut session: Option<MemberId> = None;
     let mut homes = Vec::new();
     let mut specs = Vec::new();
@@ -121,10 +126,10 @@ pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), S
     loop {
         let current = member.read(move |node| node.me().cloned()).await?;
         if session != current || session.is_none() {
-            match record_homes(&member).await {
+            match record_homes(member).await {
                 Ok(stored) => {
                     homes = stored;
-                    specs = specs_of(&member, &homes);
+                    specs = specs_of(member, &homes);
                     session.clone_from(&current);
                 }
                 Err(error) => {
@@ -133,7 +138,7 @@ pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), S
             }
         }
 
-        let is_complete = !specs.is_empty() && start_missing(&member, specs.clone(), mode).await?;
+        let is_complete = !specs.is_empty() && start_missing(member, specs.clone(), mode).await?;
         if is_complete {
             mode = StartMode::Start;
         }
@@ -142,18 +147,18 @@ pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), S
         if now >= next_expiry {
             next_expiry = now + EXPIRY_INTERVAL;
             for home in homes.iter().filter(|it| member.homes().leads(&it.kind)) {
-                member.expire_forks(home).await;
+                expire_forks(member, home).await;
             }
         }
 
         let delay = if is_complete { CHECK_INTERVAL } else { RETRY_DELAY };
-        member.inner.ask(|reply| Command::Sleep(delay, reply)).await?;
+        member.sleep(delay).await?;
     }
 }
 
-fn specs_of(member: &Supervisor<()>, homes: &[Home]) -> Vec<ChildSpec> {
+fn specs_of(member: &Access, homes: &[Home]) -> Vec<ChildSpec> {
     let mut specs = Vec::new();
-    for (kind, settings) in member.inner.kinds.sharded() {
+    for (kind, settings) in member.kinds().sharded() {
         if let Some(home) = homes.iter().find(|it| it.kind == *kind)
             && let Ok(template) = settings.shard_template(kind)
         {
@@ -166,7 +171,7 @@ fn specs_of(member: &Supervisor<()>, homes: &[Home]) -> Vec<ChildSpec> {
 
 /// Submits the specs that the cluster lacks. Returns whether all of them were accepted.
 async fn start_missing(
-    member: &Supervisor<()>,
+    member: &Access,
     mut specs: Vec<ChildSpec>,
     mode: StartMode,
 ) -> Result<bool, Stopped> {
@@ -181,6 +186,6 @@ async fn start_missing(
         return Ok(true);
     }
 
-    let reply = member.inner.request(Request::Start { specs, mode, all_or_nothing: false }).await;
+    let reply = member.request(Request::Start { specs, mode, all_or_nothing: false }).await;
     Ok(matches!(reply, Ok(Reply::Started(results)) if results.iter().all(Result::is_ok)))
 }

@@ -12,7 +12,7 @@ use crate::{
         rollout::TrialStage,
         sets::{Manifest, amendment::Verdict},
     },
-    runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
+    runtime::{error::Stopped, handle::access::Access},
     spec::ChildSpec,
     store::lock,
 };
@@ -28,7 +28,7 @@ struct Deferred(Mutex<BTreeSet<SetName>>);
 
 /// Applies the list now, or else once all callers agree. A service may call `apply_set` only when its data changes.
 pub(super) async fn apply_or_defer(
-    member: Supervisor<()>,
+    member: Access,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
 ) -> Result<ApplyReport, ApplyError> {
@@ -36,13 +36,13 @@ pub(super) async fn apply_or_defer(
     let Some(set) = options.set.clone().filter(|_| !report.waits_for.is_empty()) else {
         return Ok(report);
     };
-    let deferred = member.extension::<Deferred>();
+    let deferred = member.handle().extension::<Deferred>();
     if lock(&deferred.0).insert(set.clone()) {
         let message =
             "the set has another list under this revision; this one applies once all callers agree";
         tracing::info!(target: LOG, set = %Escaped(&set), "{message}");
         let options = options.clone();
-        member.inner.runtime.clone().spawn(async move {
+        member.runtime().clone().spawn(async move {
             let result = apply_when_agreed(&member, &set, specs, &options).await;
             lock(&deferred.0).remove(&set);
             result
@@ -52,7 +52,7 @@ pub(super) async fn apply_or_defer(
 }
 
 async fn apply_when_agreed(
-    member: &Supervisor<()>,
+    member: &Access,
     set: &SetName,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
@@ -61,7 +61,7 @@ async fn apply_when_agreed(
     let mut backoff = Backoff::new(CHECK_INTERVAL, LONGEST_RETRY);
     let mut delay = CHECK_INTERVAL;
     loop {
-        member.inner.ask(|reply| Command::Sleep(delay, reply)).await?;
+        member.sleep(delay).await?;
         let name = set.clone();
         match member.read(move |node| node.verdict(&name, list)).await? {
             // The application has passed another list since.
@@ -85,7 +85,7 @@ async fn apply_when_agreed(
 /// Lets another caller store the revision first if this member fails its trial, because its specs may be broken too (R31).
 /// Returns whether it has waited.
 pub(super) async fn yield_if_failing(
-    member: &Supervisor<()>,
+    member: &Access,
     options: &ApplyOptions,
 ) -> Result<bool, Stopped> {
     let Some((set, revision)) = options.set.as_ref().zip(options.revision) else {
@@ -106,7 +106,7 @@ pub(super) async fn yield_if_failing(
             tracing::warn!(target: LOG, set = %Escaped(set), revision, "{message}");
         }
 
-        member.inner.ask(|reply| Command::Sleep(CHECK_INTERVAL, reply)).await?;
+        member.sleep(CHECK_INTERVAL).await?;
         waited += CHECK_INTERVAL;
     }
 

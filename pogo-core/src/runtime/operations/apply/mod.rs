@@ -10,7 +10,10 @@ use crate::{
     id::{ChildId, IdError, MemberName, SetName},
     membership::MembershipError,
     node::{RequestError, StartChildError},
-    runtime::{error::Stopped, handle::supervisor::Supervisor},
+    runtime::{
+        error::Stopped,
+        handle::{access::Access, supervisor::Supervisor},
+    },
     spec::{ChildSpec, limits},
 };
 
@@ -147,10 +150,11 @@ impl<B> Supervisor<B> {
         revision: u64,
         specs: impl IntoIterator<Item = ChildSpec>,
     ) -> Result<ApplyReport, ApplyError> {
+        let member = &self.access();
         let set = Some(set.parse()?);
         let revision = Some(revision);
         let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
-        self.apply_for(Caller::Application, specs.into_iter().collect(), &options).await
+        apply_for(member, Caller::Application, specs.into_iter().collect(), &options).await
     }
 
     /// Creates or replaces many children, as `pogo apply` does, and returns the difference.
@@ -169,44 +173,44 @@ impl<B> Supervisor<B> {
         specs: impl IntoIterator<Item = ChildSpec>,
         options: &ApplyOptions,
     ) -> Result<ApplyReport, ApplyError> {
-        self.apply_for(Caller::Operator, specs.into_iter().collect(), options).await
+        let member = &self.access();
+        apply_for(member, Caller::Operator, specs.into_iter().collect(), options).await
     }
+}
 
-    async fn apply_for(
-        &self,
-        caller: Caller,
-        specs: Vec<ChildSpec>,
-        options: &ApplyOptions,
-    ) -> Result<ApplyReport, ApplyError> {
-        let count = specs.len() + options.keep.len();
-        match (&options.set, options.revision) {
-            (None, Some(_)) => return Err(ApplyError::RevisionWithoutSet),
-            (None, None) if options.prune && count == 0 => return Err(ApplyError::EmptyList),
-            (_, Some(_)) if count > limits::SET_CHILDREN => {
-                return Err(ApplyError::TooManyChildren { count });
-            }
-            _ => {}
+async fn apply_for(
+    member: &Access,
+    caller: Caller,
+    specs: Vec<ChildSpec>,
+    options: &ApplyOptions,
+) -> Result<ApplyReport, ApplyError> {
+    let count = specs.len() + options.keep.len();
+    match (&options.set, options.revision) {
+        (None, Some(_)) => return Err(ApplyError::RevisionWithoutSet),
+        (None, None) if options.prune && count == 0 => return Err(ApplyError::EmptyList),
+        (_, Some(_)) if count > limits::SET_CHILDREN => {
+            return Err(ApplyError::TooManyChildren { count });
         }
-        let specs = self.read(move |node| node.with_default_mode(specs)).await?;
-        let report = if caller == Caller::Application {
-            amendment::apply_or_defer(self.detached(), specs, options).await?
-        } else {
-            run(self.over(), caller, specs, options).await?
-        };
-        if let (Some(set), Some(current), false) =
-            (&options.set, report.superseded_by, options.dry_run)
-        {
-            tracing::warn!(
-                target: LOG,
-                %set,
-                revision = options.revision,
-                current,
-                "the list was ignored, because the set has a newer revision; to roll back, use a higher revision or \
-                 `Builder::declare`"
-            );
-        }
-        Ok(report)
+        _ => {}
     }
+    let specs = member.read(move |node| node.with_default_mode(specs)).await?;
+    let report = if caller == Caller::Application {
+        amendment::apply_or_defer(member.handle().detached().access(), specs, options).await?
+    } else {
+        run(member.clone(), caller, specs, options).await?
+    };
+    if let (Some(set), Some(current), false) = (&options.set, report.superseded_by, options.dry_run)
+    {
+        tracing::warn!(
+            target: LOG,
+            %set,
+            revision = options.revision,
+            current,
+            "the list was ignored, because the set has a newer revision; to roll back, use a higher revision or \
+             `Builder::declare`"
+        );
+    }
+    Ok(report)
 }
 
 /// The origin of a list, which decides what happens if its revision has another one.
@@ -224,11 +228,11 @@ pub(super) enum Caller {
 
 /// Applies a list whose options are valid.
 pub(super) async fn run(
-    supervisor: Supervisor<()>,
+    member: Access,
     caller: Caller,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
 ) -> Result<ApplyReport, ApplyError> {
-    let report = steps::run(supervisor, caller, specs, options).await?;
+    let report = steps::run(member, caller, specs, options).await?;
     if report.failed.is_empty() { Ok(report) } else { Err(ApplyError::Incomplete(report.into())) }
 }

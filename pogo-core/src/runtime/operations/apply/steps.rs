@@ -19,8 +19,7 @@ use crate::{
     record::{Key, Stamp},
     runtime::{
         error::Stopped,
-        handle::supervisor::Supervisor,
-        operations::snapshot::{SnapshotError, unavailable},
+        handle::access::{Access, AccessError, unavailable},
     },
     spec::ChildSpec,
 };
@@ -32,9 +31,9 @@ const READ_SIZE: usize = 250;
 /// How often the manifest is read and written if other callers keep replacing it.
 const MANIFEST_ATTEMPTS: usize = 32;
 
-/// One call of [`Supervisor::apply`].
+/// One call of [`apply`](crate::runtime::Supervisor::apply).
 struct Apply<'a> {
-    supervisor: Supervisor<()>,
+    member: Access,
     caller: Caller,
     options: &'a ApplyOptions,
     list: Arc<Declaration>,
@@ -46,14 +45,14 @@ struct Apply<'a> {
 }
 
 pub(super) async fn run(
-    supervisor: Supervisor<()>,
+    member: Access,
     caller: Caller,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
 ) -> Result<ApplyReport, ApplyError> {
     let list = Declaration { set: options.set.clone(), revision: options.revision, is_copy: false };
     let mut apply = Apply {
-        supervisor,
+        member,
         caller,
         options,
         list: Arc::new(list),
@@ -65,9 +64,7 @@ pub(super) async fn run(
     let mut steps = apply.plan(specs).await?;
 
     let replaces = steps.iter().any(|it| matches!(it.action, Ok(Action::Replace)));
-    if replaces
-        && caller == Caller::Application
-        && yield_if_failing(&apply.supervisor, options).await?
+    if replaces && caller == Caller::Application && yield_if_failing(&apply.member, options).await?
     {
         let specs = steps.into_iter().map(|it| Arc::unwrap_or_clone(it.spec)).collect();
         steps = apply.plan(specs).await?;
@@ -90,11 +87,10 @@ pub(super) async fn run(
 }
 
 /// Converts the error of a direct backend request.
-fn backend_error(error: SnapshotError) -> ApplyError {
-    if let SnapshotError::Backend(error) = error {
-        ApplyError::Backend(error)
-    } else {
-        Stopped.into()
+fn backend_error(error: AccessError) -> ApplyError {
+    match error {
+        AccessError::Backend(error) => ApplyError::Backend(error),
+        AccessError::Stopped(stopped) => stopped.into(),
     }
 }
 
@@ -105,9 +101,9 @@ impl Apply<'_> {
         reason = "a path is not generic over the lifetime"
     )]
     async fn plan(&self, specs: Vec<ChildSpec>) -> Result<Vec<Step>, ApplyError> {
-        let supervisor = &self.supervisor;
-        let connected = supervisor.retrying(|| async {
-            let is_central = supervisor.read(|node| node.has_central_store()).await?;
+        let member = &self.member;
+        let connected = member.retrying(|| async {
+            let is_central = member.read(|node| node.has_central_store()).await?;
             Ok(is_central.ok_or_else(|| unavailable("this member is disconnected or joining"))?)
         });
         if connected.await.map_err(backend_error)? {
@@ -117,15 +113,15 @@ impl Apply<'_> {
             }
         }
         if self.list.set.is_some()
-            && let Some(member) = supervisor.read(|node| node.member_without_sets()).await?
+            && let Some(member) = member.read(|node| node.member_without_sets()).await?
         {
             return Err(RequestError::NeedsUpgrade { feature: Feature::Sets, member }.into());
         }
         let list = Arc::clone(&self.list);
-        let mut steps = supervisor.read(move |node| node.plan_list(specs, &list)).await?;
+        let mut steps = member.read(move |node| node.plan_list(specs, &list)).await?;
         for step in &mut steps {
             if matches!(step.action, Ok(Action::Create | Action::Replace))
-                && let Err(error) = supervisor.check(&step.spec)
+                && let Err(error) = member.handle().check(&step.spec)
             {
                 step.action = Err(error);
             }
@@ -135,7 +131,7 @@ impl Apply<'_> {
 
     /// Reads records from the backend into the node. Returns the stamps of those that exist.
     async fn refresh(&self, keys: Vec<Key>) -> Result<Vec<Stamp>, ApplyError> {
-        let read = self.supervisor.retrying(|| self.supervisor.get_records(keys.clone()));
+        let read = self.member.retrying(|| self.member.get_records(keys.clone()));
         let records = read.await.map_err(backend_error)?;
         let found: Vec<_> =
             keys.into_iter().zip(records).filter_map(|(key, it)| Some((key, it?))).collect();
@@ -145,7 +141,7 @@ impl Apply<'_> {
     }
 
     async fn request(&self, request: ListRequest) -> Option<Reply> {
-        self.supervisor.inner.request(Request::List(request)).await.ok()
+        self.member.request(Request::List(request)).await.ok()
     }
 
     /// Stores the list's manifest, if it has one. Returns `false` if the set has a newer revision, or if the list must wait.
@@ -155,7 +151,7 @@ impl Apply<'_> {
         for _ in 0..MANIFEST_ATTEMPTS {
             let stamp = self.refresh(vec![set_key(set)]).await?.pop();
             let name = set.clone();
-            let stored = self.supervisor.read(move |node| node.manifest(&name)).await?;
+            let stored = self.member.read(move |node| node.manifest(&name)).await?;
             let Some(ours) = &self.manifest else {
                 return stored.map_or(Ok(true), |it| conflict(it.revision));
             };
@@ -183,7 +179,7 @@ impl Apply<'_> {
             let mut next = ours.clone();
             next.prunes = prunes;
             let puts = [next.to_put(set, stamp)];
-            let lost = self.supervisor.retrying(|| self.supervisor.put_records(&puts)).await;
+            let lost = self.member.retrying(|| self.member.put_records(&puts)).await;
             if lost.map_err(backend_error)?.is_empty() {
                 return Ok(true);
             }
@@ -223,7 +219,7 @@ impl Apply<'_> {
         let reply = self.request(ListRequest::Propose(set.clone(), list)).await;
         let Some(Reply::Member(Ok(()))) = reply else { return Err(Stopped) };
         let set = set.clone();
-        self.supervisor.read(move |node| node.verdict(&set, list)).await
+        self.member.read(move |node| node.verdict(&set, list)).await
     }
 
     /// Writes the valid specs. Unchanged ones are sent too, so that the node confirms them (R3).
@@ -273,7 +269,7 @@ impl Apply<'_> {
     async fn removals(&self) -> Result<Vec<Removal>, Stopped> {
         let listed = Arc::clone(&self.listed);
         let list = Arc::clone(&self.list);
-        self.supervisor.read(move |node| node.plan_removals(&listed, &list)).await
+        self.member.read(move |node| node.plan_removals(&listed, &list)).await
     }
 
     async fn prune(&mut self) -> Result<(), Stopped> {

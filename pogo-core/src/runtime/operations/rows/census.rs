@@ -4,17 +4,20 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    listing::{RowListing, is_vacant},
-    mismatch,
-};
 use crate::{
     host::row::{FAILING, FORK, Notes, PAUSED, QUARANTINED},
     id::{ChildId, Kind},
     membership::rows::{COUNT_LIMIT, Census, PageQuery, RowRequest, RowResponse},
     node::{ALARM_OVERDUE, ChildInfo, Status},
     runtime::{
-        handle::supervisor::Supervisor, messages::command::Command,
+        handle::{
+            access::{Access, AccessError, rows::mismatch},
+            rows::{
+                forks::forked_rows,
+                listing::{RowListing, is_vacant, list_rows_with, shards_of},
+            },
+            supervisor::Supervisor,
+        },
         operations::snapshot::SnapshotError,
     },
     time::WallTime,
@@ -119,90 +122,90 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn count_sharded(&self) -> Result<Vec<ShardedKind>, SnapshotError> {
+        let member = &self.access();
         if self.homes().sharded_kinds().is_empty() {
             return Ok(Vec::new());
         }
 
         let mut kinds = Vec::new();
-        for mut census in self.census().await? {
-            if let Some(entities) = self.recount(&census).await {
+        for mut census in read_census(member).await? {
+            if let Some(entities) = recount(member, &census).await {
                 census.rows = census.rows.min(entities);
             }
 
-            let shards = self.shards_of(&census.home.kind).await?;
+            let shards = shards_of(member, &census.home.kind).await?;
             let running = shards.values().filter(|it| it.status == Status::Running).count();
             kinds.push(ShardedKind::of(census, running));
         }
         Ok(kinds)
     }
+}
 
-    /// Counts a small kind without its deleted entities. Returns `None` if the kind is large or closed, or the read fails.
-    async fn recount(&self, census: &Census) -> Option<u64> {
-        if census.is_closed || !(1..=RECOUNT_LIMIT.into()).contains(&census.rows) {
-            return None;
-        }
-
-        let timeout = self.inner.ask(|reply| Command::Sleep(RECOUNT_TIMEOUT, reply));
-        tokio::select! {
-            biased;
-            entities = self.count_occupied_rows(&census.home.kind) => entities,
-            _ = timeout => None,
-        }
+/// Counts a small kind without its deleted entities. Returns `None` if the kind is large or closed, or the read fails.
+async fn recount(member: &Access, census: &Census) -> Option<u64> {
+    if census.is_closed || !(1..=RECOUNT_LIMIT.into()).contains(&census.rows) {
+        return None;
     }
 
-    async fn count_occupied_rows(&self, kind: &Kind) -> Option<u64> {
-        let mut query = PageQuery {
-            prefix: format!("{kind}/"),
-            with_values: false,
-            ..PageQuery::new(kind.clone(), RECOUNT_LIMIT)
-        };
-        let mut examined = 0;
-        let mut occupied = 0;
-
-        while examined <= RECOUNT_LIMIT as usize {
-            let page = self.page_rows(query.clone()).await.ok()?;
-            let Some((last, _)) = page.last() else { return Some(occupied) };
-            query.after = Some(last.id.clone());
-            examined += page.len();
-
-            for (head, contents) in &page {
-                let notes = Notes::read(head.status, &contents.notes);
-                occupied += u64::from(!is_vacant(head.status, &notes));
-            }
-        }
-        None
+    let timeout = member.sleep(RECOUNT_TIMEOUT);
+    tokio::select! {
+        biased;
+        entities = count_occupied_rows(member, &census.home.kind) => entities,
+        _ = timeout => None,
     }
+}
 
-    /// The store must have a sharded kind.
-    pub(in crate::runtime::operations) async fn census(
-        &self,
-    ) -> Result<Vec<Census>, SnapshotError> {
-        let now = self.clock().now().wall.as_millis();
-        let overdue_before =
-            WallTime::from_millis(now.saturating_sub(ALARM_OVERDUE.as_secs() * 1_000));
+async fn count_occupied_rows(member: &Access, kind: &Kind) -> Option<u64> {
+    let mut query = PageQuery {
+        prefix: format!("{kind}/"),
+        with_values: false,
+        ..PageQuery::new(kind.clone(), RECOUNT_LIMIT)
+    };
+    let mut examined = 0;
+    let mut occupied = 0;
 
-        let response = self.ask_rows(RowRequest::Census(overdue_before)).await?;
-        if let RowResponse::Census(kinds) = response { Ok(kinds) } else { Err(mismatch()) }
-    }
+    while examined <= RECOUNT_LIMIT as usize {
+        let page = member.page_rows(query.clone()).await.ok()?;
+        let Some((last, _)) = page.last() else { return Some(occupied) };
+        query.after = Some(last.id.clone());
+        examined += page.len();
 
-    /// Returns up to `limit` entities for each list.
-    pub(in crate::runtime) async fn row_problems(
-        &self,
-        counts: &ShardedKind,
-        limit: u32,
-    ) -> Result<RowProblems, SnapshotError> {
-        let kind = &counts.kind;
-        let mut problems = RowProblems::default();
-
-        if counts.failing + counts.quarantined > 0 {
-            let prefix = format!("{kind}/");
-            let listing = RowListing { kind: kind.clone(), prefix, after: None, is_flagged: true };
-            (_, problems.broken) =
-                self.list_rows_with(listing, FAILING | QUARANTINED, limit).await?;
+        for (head, contents) in &page {
+            let notes = Notes::read(head.status, &contents.notes);
+            occupied += u64::from(!is_vacant(head.status, &notes));
         }
-        if counts.forks > 0 {
-            problems.forked = self.forked_rows(kind, limit).await?;
-        }
-        Ok(problems)
     }
+    None
+}
+
+/// The store must have a sharded kind.
+pub(in crate::runtime::operations) async fn read_census(
+    member: &Access,
+) -> Result<Vec<Census>, AccessError> {
+    let now = member.clock().now().wall.as_millis();
+    let overdue_before = WallTime::from_millis(now.saturating_sub(ALARM_OVERDUE.as_secs() * 1_000));
+
+    let response = member.ask_rows(RowRequest::Census(overdue_before)).await?;
+    if let RowResponse::Census(kinds) = response { Ok(kinds) } else { Err(mismatch()) }
+}
+
+/// Returns up to `limit` entities for each list.
+pub(in crate::runtime) async fn row_problems(
+    member: &Access,
+    counts: &ShardedKind,
+    limit: u32,
+) -> Result<RowProblems, AccessError> {
+    let kind = &counts.kind;
+    let mut problems = RowProblems::default();
+
+    if counts.failing + counts.quarantined > 0 {
+        let prefix = format!("{kind}/");
+        let listing = RowListing { kind: kind.clone(), prefix, after: None, is_flagged: true };
+        (_, problems.broken) =
+            list_rows_with(member, listing, FAILING | QUARANTINED, limit).await?;
+    }
+    if counts.forks > 0 {
+        problems.forked = forked_rows(member, kind, limit).await?;
+    }
+    Ok(problems)
 }

@@ -1,13 +1,16 @@
 //! Removes a kind. A sharded one loses its rows and shards, and any other its [children](super::super::removed_kinds).
 
-use super::{mismatch, senders::SenderSearch};
+use super::{census::read_census, senders::SenderSearch};
 use crate::{
     id::{ChildId, Kind},
     membership::rows::{COUNT_LIMIT, Census, Home, RowRequest, RowResponse},
     runtime::{
         error::Stopped,
-        handle::supervisor::Supervisor,
-        operations::snapshot::{SnapshotError, unavailable},
+        handle::{
+            access::{Access, AccessError, rows::mismatch, unavailable},
+            supervisor::Supervisor,
+        },
+        operations::{removed_kinds::retire_children, snapshot::SnapshotError},
     },
     shard,
 };
@@ -75,6 +78,12 @@ fn quoted(ids: &[ChildId]) -> String {
     ids.iter().map(|id| format!("{id:?}")).collect::<Vec<_>>().join(", ")
 }
 
+impl From<AccessError> for RetireError {
+    fn from(error: AccessError) -> Self {
+        Self::Incomplete(error.into())
+    }
+}
+
 impl From<Stopped> for RetireError {
     fn from(stopped: Stopped) -> Self {
         Self::Incomplete(stopped.into())
@@ -106,11 +115,12 @@ impl<B> Supervisor<B> {
         confirmed: Option<u64>,
         mut progress: impl FnMut(u64),
     ) -> Result<(), RetireError> {
-        let Some(Census { home, rows: entities, .. }) = self.census_of(kind).await? else {
-            return self.retire_children(kind, confirmed, progress).await;
+        let member = &self.access();
+        let Some(Census { home, rows: entities, .. }) = census_of(member, kind).await? else {
+            return retire_children(member, kind, confirmed, progress).await;
         };
-        self.check_unused(kind).await?;
-        self.check_no_senders(kind, || progress(0)).await?;
+        check_unused(member, kind).await?;
+        check_no_senders(member, kind, || progress(0)).await?;
 
         let is_estimate = entities >= COUNT_LIMIT.into();
         let tolerance = if is_estimate { entities / 5 } else { 0 };
@@ -120,7 +130,8 @@ impl<B> Supervisor<B> {
 
         let mut deleted = 0;
         loop {
-            let response = self.retrying(|| self.ask_rows(RowRequest::Erase(kind.clone()))).await?;
+            let response =
+                member.retrying(|| member.ask_rows(RowRequest::Erase(kind.clone()))).await?;
             let RowResponse::Erased(count) = response else { return Err(mismatch().into()) };
             if count == 0 {
                 break;
@@ -128,59 +139,62 @@ impl<B> Supervisor<B> {
 
             deleted += count;
             progress(deleted);
-            self.check_unused(kind).await?;
+            check_unused(member, kind).await?;
         }
 
         // The home is last, so that a repetition finds the kind.
-        self.stop_shards(&home).await?;
+        stop_shards(member, &home).await?;
         let response =
-            self.retrying(|| self.ask_rows(RowRequest::RemoveHome(kind.clone()))).await?;
+            member.retrying(|| member.ask_rows(RowRequest::RemoveHome(kind.clone()))).await?;
         if matches!(response, RowResponse::Homes(homes) if homes.contains(&home)) {
             return Err(SnapshotError::from(unavailable("the kind has got new rows")).into());
         }
         Ok(())
     }
+}
 
-    async fn census_of(&self, kind: &Kind) -> Result<Option<Census>, RetireError> {
-        let has_homes = !self.stored_homes().await?.is_empty();
-        let kinds = if has_homes { self.retrying(|| self.census()).await? } else { Vec::new() };
+async fn census_of(member: &Access, kind: &Kind) -> Result<Option<Census>, RetireError> {
+    let has_homes = !member.stored_homes().await?.is_empty();
+    let kinds = if has_homes { member.retrying(|| read_census(member)).await? } else { Vec::new() };
 
-        Ok(kinds.into_iter().find(|it| it.home.kind == *kind))
+    Ok(kinds.into_iter().find(|it| it.home.kind == *kind))
+}
+
+pub(in crate::runtime::operations) async fn check_unused(
+    member: &Access,
+    kind: &Kind,
+) -> Result<(), RetireError> {
+    member.retrying(|| member.check_synced()).await?;
+
+    let user = member.handle().members().await?.into_iter().find(|it| it.kinds.contains(kind));
+    user.map_or(Ok(()), |it| {
+        Err(RetireError::InUse { kind: kind.clone(), member: it.id.name.to_string() })
+    })
+}
+
+/// Fails if a message is on its way to the kind. No member runs the kind, so a later message cannot have been applied.
+pub(in crate::runtime::operations) async fn check_no_senders(
+    member: &Access,
+    kind: &Kind,
+    on_response: impl FnMut(),
+) -> Result<(), RetireError> {
+    let senders = SenderSearch::new(member, kind, on_response).run().await?;
+    if !senders.is_empty() {
+        return Err(RetireError::PendingMessages { kind: kind.clone(), senders });
     }
 
-    pub(in crate::runtime) async fn check_unused(&self, kind: &Kind) -> Result<(), RetireError> {
-        self.retrying(|| self.check_synced()).await?;
+    // A member may have joined during the search.
+    check_unused(member, kind).await
+}
 
-        let user = self.members().await?.into_iter().find(|it| it.kinds.contains(kind));
-        user.map_or(Ok(()), |it| {
-            Err(RetireError::InUse { kind: kind.clone(), member: it.id.name.to_string() })
-        })
-    }
+/// Members forget the home with the first shard, so that one is last.
+async fn stop_shards(member: &Access, home: &Home) -> Result<(), AccessError> {
+    for indexes in [1..home.shards.get(), 0..1] {
+        let ids = indexes.filter_map(|it| shard::shard_id(home.kind.as_str(), it).ok());
 
-    /// Fails if a message is on its way to the kind. No member runs the kind, so a later message cannot have been applied.
-    pub(in crate::runtime) async fn check_no_senders(
-        &self,
-        kind: &Kind,
-        on_response: impl FnMut(),
-    ) -> Result<(), RetireError> {
-        let senders = SenderSearch::new(self, kind, on_response).run().await?;
-        if !senders.is_empty() {
-            return Err(RetireError::PendingMessages { kind: kind.clone(), senders });
+        for result in member.handle().terminate_children(ids.collect::<Vec<_>>()).await {
+            result.map_err(|error| unavailable(&format!("cannot stop a shard: {error}")))?;
         }
-
-        // A member may have joined during the search.
-        self.check_unused(kind).await
     }
-
-    /// Members forget the home with the first shard, so that one is last.
-    async fn stop_shards(&self, home: &Home) -> Result<(), SnapshotError> {
-        for indexes in [1..home.shards.get(), 0..1] {
-            let ids = indexes.filter_map(|it| shard::shard_id(home.kind.as_str(), it).ok());
-
-            for result in self.terminate_children(ids.collect::<Vec<_>>()).await {
-                result.map_err(|error| unavailable(&format!("cannot stop a shard: {error}")))?;
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }

@@ -7,12 +7,15 @@ use std::{
     time::Duration,
 };
 
-use super::edits::Draft;
 use crate::{
     id::{ChildId, Kind},
     membership::rows::PageQuery,
     mutant::is_mutated,
-    runtime::{handle::supervisor::Supervisor, messages::command::Command},
+    runtime::handle::{
+        access::Access,
+        rows::edits::{Draft, edit_row},
+        supervisor::Supervisor,
+    },
     shard::ShardArgs,
 };
 
@@ -25,11 +28,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// An error of the store passes the check, because it says nothing about this release.
 pub(in crate::runtime) async fn check(
-    member: &Supervisor<()>,
+    supervisor: &Supervisor<()>,
     kind: &Kind,
     shard: ShardArgs,
 ) -> Result<(), String> {
-    let Some(code) = member.inner.kinds.code(kind) else { return Ok(()) };
+    let member = &supervisor.access();
+    let Some(code) = member.kinds().code(kind) else { return Ok(()) };
     if is_mutated("shard moves without a sample") {
         return Ok(());
     }
@@ -54,17 +58,17 @@ pub(in crate::runtime) async fn check(
 }
 
 /// Wakes an entity, and returns whether it has started. A row that no release can decode must not halt every rollout.
-async fn runs_on_holder(member: &Supervisor<()>, id: &ChildId) -> bool {
+async fn runs_on_holder(member: &Access, id: &ChildId) -> bool {
     let Some(shard) = member.homes().shard_of(id) else { return false };
     let wake = |draft: &mut Draft| {
         draft.wake();
         Ok(draft.now)
     };
-    let Ok(woken) = member.edit_row(id, &shard, None, wake).await else { return false };
+    let Ok(woken) = edit_row(member, id, &shard, None, wake).await else { return false };
 
     let deadline = member.clock().now().mono + HOLDER_TIMEOUT;
     while member.clock().now().mono < deadline {
-        let slept = member.inner.ask(|reply| Command::Sleep(POLL_INTERVAL, reply)).await;
+        let slept = member.sleep(POLL_INTERVAL).await;
         let (Ok(()), Ok(row)) = (slept, member.load_row(id).await) else { return false };
 
         if row.status.flags != 0 {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use super::{PAGE_ROWS, mismatch};
 use crate::{
     host::row::{FAILING, PAUSED, QUARANTINED},
     id::{ChildId, Kind},
@@ -14,8 +13,11 @@ use crate::{
         features::snapshot::{receivers_of, state_json},
     },
     runtime::{
-        handle::supervisor::Supervisor,
-        operations::snapshot::{STATEFUL_BATCH, SnapshotError},
+        handle::access::{
+            Access, AccessError,
+            rows::{PAGE_ROWS, mismatch},
+        },
+        operations::snapshot::STATEFUL_BATCH,
     },
     time::WallTime,
 };
@@ -28,21 +30,21 @@ const DUE_WITHIN_MS: u64 = 15 * 60 * 1_000;
 const DUE_ROWS: u32 = 4_096;
 
 /// A search for the senders of one kind. It ignores the entities of that kind itself.
-pub(super) struct SenderSearch<'a, B, F> {
-    member: &'a Supervisor<B>,
+pub(super) struct SenderSearch<'a, F> {
+    member: &'a Access,
     kind: &'a Kind,
     /// Is called after each response of the backend.
     on_response: F,
     found: BTreeSet<ChildId>,
 }
 
-impl<'a, B, F: FnMut()> SenderSearch<'a, B, F> {
-    pub(super) const fn new(member: &'a Supervisor<B>, kind: &'a Kind, on_response: F) -> Self {
+impl<'a, F: FnMut()> SenderSearch<'a, F> {
+    pub(super) const fn new(member: &'a Access, kind: &'a Kind, on_response: F) -> Self {
         Self { member, kind, on_response, found: BTreeSet::new() }
     }
 
     /// Returns the first few senders, in either home.
-    pub(super) async fn run(mut self) -> Result<Vec<ChildId>, SnapshotError> {
+    pub(super) async fn run(mut self) -> Result<Vec<ChildId>, AccessError> {
         self.search_children().await?;
 
         for home in self.member.stored_homes().await? {
@@ -55,7 +57,7 @@ impl<'a, B, F: FnMut()> SenderSearch<'a, B, F> {
         Ok(self.found.into_iter().take(MAX_SENDERS).collect())
     }
 
-    async fn search_children(&mut self) -> Result<(), SnapshotError> {
+    async fn search_children(&mut self) -> Result<(), AccessError> {
         let member = self.member;
         let kind = self.kind.clone();
         let ids = member.read(move |node| active_entities(node, &kind)).await?;
@@ -77,7 +79,7 @@ impl<'a, B, F: FnMut()> SenderSearch<'a, B, F> {
     }
 
     /// Lists all rows before any is read, because each attempt to deliver changes a sender's due time.
-    async fn due_rows(&mut self, home: &Home) -> Result<Vec<ChildId>, SnapshotError> {
+    async fn due_rows(&mut self, home: &Home) -> Result<Vec<ChildId>, AccessError> {
         let member = self.member;
         let now = member.clock().now().wall.as_millis();
         let mut query = DueQuery {
@@ -105,7 +107,7 @@ impl<'a, B, F: FnMut()> SenderSearch<'a, B, F> {
         }
     }
 
-    async fn search_rows(&mut self, mut unread: &[ChildId]) -> Result<(), SnapshotError> {
+    async fn search_rows(&mut self, mut unread: &[ChildId]) -> Result<(), AccessError> {
         let member = self.member;
 
         while !unread.is_empty() && !self.has_enough() {
@@ -122,7 +124,7 @@ impl<'a, B, F: FnMut()> SenderSearch<'a, B, F> {
         Ok(())
     }
 
-    async fn search_flagged_rows(&mut self, kind: &Kind) -> Result<(), SnapshotError> {
+    async fn search_flagged_rows(&mut self, kind: &Kind) -> Result<(), AccessError> {
         let member = self.member;
         let flags = FAILING | PAUSED | QUARANTINED;
         let mut query = PageQuery { flags, ..PageQuery::new(kind.clone(), PAGE_ROWS) };

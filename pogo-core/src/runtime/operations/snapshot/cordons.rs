@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{SnapshotError, target::Target, unavailable};
+use super::{SnapshotError, target::Target};
 use crate::{
     id::MemberName,
     membership::{Expect, Put},
     node::{features::snapshot::cordon_key, is_forgotten},
     record::Record,
+    runtime::handle::access::{AccessError, unavailable},
 };
 
 impl Target {
@@ -54,7 +55,7 @@ impl Target {
 
     /// Fails with a transient error until the live members have applied their cordons, because a member would keep the
     /// children that it received earlier (R23).
-    async fn check_cordons_applied(&self) -> Result<(), SnapshotError> {
+    async fn check_cordons_applied(&self) -> Result<(), AccessError> {
         let member = &self.member;
         member.check_synced().await?;
 

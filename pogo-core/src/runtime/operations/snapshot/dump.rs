@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    RETRY_INTERVAL, SnapshotError, batches, marker,
+    SnapshotError, batches, marker,
     row_dump::DumpedRows,
     spool::{Slot, Spool},
 };
@@ -23,7 +23,8 @@ use crate::{
     },
     record::Record,
     runtime::{
-        error::Stopped, handle::supervisor::Supervisor, messages::command::Command,
+        error::Stopped,
+        handle::access::{Access, RETRY_INTERVAL},
         operations::loss::LossRecord,
     },
     store::LOSS_KEY,
@@ -98,7 +99,7 @@ impl Dump {
     /// Reads a dump, and replaces the cordons, sets and homes of `outline` with its own. The inner error is the reason why the save
     /// cannot be exact. Unless `may_spool` is set, all states stay in memory.
     pub(super) async fn read(
-        member: &Supervisor<()>,
+        member: &Access,
         outline: &mut ClusterSnapshot,
         may_spool: bool,
     ) -> Result<Result<Self, String>, SnapshotError> {
@@ -123,7 +124,7 @@ impl Dump {
                 }
                 Err(Failure::Stopped) => return Err(Stopped.into()),
             }
-            member.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
+            member.sleep(RETRY_INTERVAL).await?;
         }
     }
 
@@ -157,11 +158,7 @@ impl Dump {
 }
 
 impl Pages {
-    async fn read(
-        member: &Supervisor<()>,
-        plan: DumpPlan,
-        may_spool: bool,
-    ) -> Result<Self, Failure> {
+    async fn read(member: &Access, plan: DumpPlan, may_spool: bool) -> Result<Self, Failure> {
         let mut pages = Self {
             spool: Spool::above(SPOOL_ABOVE),
             rows: DumpedRows::new(member.clock().now().wall, may_spool),

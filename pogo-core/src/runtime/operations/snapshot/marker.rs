@@ -6,13 +6,19 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{SnapshotError, codec::Checksum, restore::RestoreOptions, target::Target, unavailable};
+use super::{
+    SnapshotError, codec::Checksum, restore::RestoreOptions, row_targets::open_kinds,
+    seal::store_generations, target::Target,
+};
 use crate::{
     membership::{Expect, Put},
     mutant::is_mutated,
     node::features::snapshot::Coverage,
     record::{Key, Record, Stage, Stamp, Version},
-    runtime::handle::supervisor::Supervisor,
+    runtime::handle::{
+        access::{Access, AccessError, unavailable},
+        supervisor::Supervisor,
+    },
 };
 
 /// The key of the marker. Release 0.6.0 ignores the keys under `deploy/`, and reports other unknown keys as garbage.
@@ -99,7 +105,8 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn unfinished_restore(&self) -> Result<Option<UnfinishedRestore>, SnapshotError> {
-        Ok(self.read_marker().await?.as_ref().and_then(UnfinishedRestore::read))
+        let member = &self.access();
+        Ok(read_marker(member).await?.as_ref().and_then(UnfinishedRestore::read))
     }
 
     /// Accepts the result of an interrupted restore, so that the status and saves no longer report it. Returns `false` if
@@ -114,31 +121,32 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// If the future is dropped, the restore may or may not be abandoned.
     pub async fn abandon_restore(&self) -> Result<bool, SnapshotError> {
-        let marker = self.read_marker().await?.filter(|it| it.value.is_some());
-        let was_closed = self.open_kinds().await?;
+        let member = &self.access();
+        let marker = read_marker(member).await?.filter(|it| it.value.is_some());
+        let was_closed = open_kinds(member).await?;
         let Some(marker) = marker else { return Ok(was_closed) };
 
         let puts = [removal(marker.stamp.version)];
-        self.retrying(|| self.put_records(&puts)).await?;
+        member.retrying(|| member.put_records(&puts)).await?;
         Ok(true)
     }
+}
 
-    /// Returns the unfinished restore that `restore` continues, if there is one. Fails if it is that of another snapshot.
-    pub(super) async fn continued_restore(
-        &self,
-        restore: &UnfinishedRestore,
-        coverage: Coverage,
-    ) -> Result<Option<UnfinishedRestore>, SnapshotError> {
-        let Some(earlier) = self.unfinished_restore().await? else { return Ok(None) };
+/// Returns the unfinished restore that `restore` continues, if there is one. Fails if it is that of another snapshot.
+pub(super) async fn continued_restore(
+    member: &Access,
+    restore: &UnfinishedRestore,
+    coverage: Coverage,
+) -> Result<Option<UnfinishedRestore>, SnapshotError> {
+    let Some(earlier) = member.handle().unfinished_restore().await? else { return Ok(None) };
 
-        earlier.check_continued_by(restore, coverage)?;
-        Ok(Some(earlier))
-    }
+    earlier.check_continued_by(restore, coverage)?;
+    Ok(Some(earlier))
+}
 
-    /// Returns the marker or its tombstone.
-    pub(super) async fn read_marker(&self) -> Result<Option<Record>, SnapshotError> {
-        Ok(self.retrying(|| self.get_records(vec![Key::new(KEY)])).await?.pop().flatten())
-    }
+/// Returns the marker or its tombstone.
+pub(super) async fn read_marker(member: &Access) -> Result<Option<Record>, AccessError> {
+    Ok(member.retrying(|| member.get_records(vec![Key::new(KEY)])).await?.pop().flatten())
 }
 
 impl Target {
@@ -148,15 +156,18 @@ impl Target {
         restore: &UnfinishedRestore,
         coverage: Coverage,
     ) -> Result<Version, SnapshotError> {
+        // The inner error refuses the restore, and is not retried.
         let attempt = || async {
-            let stored = self.member.read_marker().await?;
-            if let Some(earlier) = stored.as_ref().and_then(UnfinishedRestore::read) {
-                earlier.check_continued_by(restore, coverage)?;
+            let stored = read_marker(&self.member).await?;
+            if let Some(earlier) = stored.as_ref().and_then(UnfinishedRestore::read)
+                && let Err(refusal) = earlier.check_continued_by(restore, coverage)
+            {
+                return Ok(Err(refusal));
             }
 
-            self.replace_marker(stored.map(|marker| marker.stamp), restore).await
+            self.replace_marker(stored.map(|marker| marker.stamp), restore).await.map(Ok)
         };
-        self.member.retrying(attempt).await
+        self.member.retrying(attempt).await?
     }
 
     /// Opens the sharded kinds and removes the marker with this version, unless a later restore has replaced it.
@@ -173,7 +184,7 @@ impl Target {
             || unavailable("it has lost data or changed its epoch during the restore").into();
 
         // A store that has lost the marker has also lost the children that followed it.
-        let stored = member.read_marker().await?.map(|marker| marker.stamp);
+        let stored = read_marker(member).await?.map(|marker| marker.stamp);
         let Some(stamp) = stored.filter(|stamp| stamp.version >= version) else {
             self.replace_marker(
                 stored,
@@ -184,7 +195,7 @@ impl Target {
         };
 
         // A store can also lose only later writes.
-        if member.retrying(|| member.store_generations()).await?.last() != generations.last() {
+        if member.retrying(|| store_generations(member)).await?.last() != generations.last() {
             return Err(lost_data());
         }
         if stamp.version != version {
@@ -196,9 +207,10 @@ impl Target {
         if restore.has_all_rows {
             version = self.replace_marker(Some(stamp), restore).await?;
         }
-        member.open_kinds().await?;
+        open_kinds(member).await?;
 
-        self.put(&[removal(version)]).await.map(drop)
+        self.put(&[removal(version)]).await?;
+        Ok(())
     }
 
     /// Replaces the marker that has the stamp `stored`, and returns the new version.
@@ -206,9 +218,9 @@ impl Target {
         &self,
         stored: Option<Stamp>,
         restore: &UnfinishedRestore,
-    ) -> Result<Version, SnapshotError> {
+    ) -> Result<Version, AccessError> {
         let member = &self.member;
-        let boot = member.me().await?.id.boot;
+        let boot = member.handle().me().await?.id.boot;
         let value = Bytes::from(serde_json::to_vec(restore).unwrap_or_default());
 
         // The next clock value belongs to the removal of the stored marker.

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use super::{
     SnapshotError, batches,
     file::IndexedChild,
+    overwrite::overwrite,
     recreated::Recreated,
     restore::{RestoreOptions, RestoreReport},
     revival::without_outdated_schedule,
     source::Source,
+    state::accept_rollbacks,
     target::Target,
-    unavailable,
 };
 use crate::{
     id::ChildId,
@@ -30,6 +31,7 @@ use crate::{
         },
     },
     record::Record,
+    runtime::handle::access::unavailable,
 };
 
 /// How often a child is planned again if its records change between the read and the write.
@@ -191,7 +193,8 @@ impl<'a> Merge<'a> {
                 puts.extend(record.map(|record| Put { key, record, expect: Expect::Newer }));
             }
         }
-        self.target.put(&puts).await.map(drop)
+        self.target.put(&puts).await?;
+        Ok(())
     }
 
     /// Writes the states of the children that the cluster lacks. Nothing runs as a result. It omits stopped children, because
@@ -239,10 +242,12 @@ impl<'a> Merge<'a> {
     }
 
     async fn restore_batch(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
-        let RestoreOptions { overwrite, dry_run, .. } = self.options;
+        let dry_run = self.options.dry_run;
         let mut open = Vec::new();
         for child in self.load(batch).await? {
-            if overwrite && self.target.member.overwrite(&child.saved, dry_run).await? {
+            if self.options.overwrite
+                && overwrite(&self.target.member, &child.saved, dry_run).await?
+            {
                 self.report.restored += 1;
                 self.report.would_restore.extend(dry_run.then_some(child.saved.id));
             } else {
@@ -324,7 +329,7 @@ impl<'a> Merge<'a> {
         let again = planned.extract_if(.., |it| it.child.saved.has_key_in(&stale));
         let again = again.map(|it| it.child).collect();
         let restored = planned.iter().map(|it| it.child.saved.id.clone()).collect();
-        member.accept_rollbacks(restored, self.target.quorum).await?;
+        accept_rollbacks(member, restored, self.target.quorum).await?;
         Ok(again)
     }
 

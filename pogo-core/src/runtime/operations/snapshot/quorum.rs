@@ -7,6 +7,7 @@ use crate::{
     mutant::is_mutated,
     node::features::snapshot::{SavedChild, Stored},
     record::Key,
+    runtime::handle::access::AccessError,
 };
 
 impl Target {
@@ -24,15 +25,15 @@ impl Target {
         self.quorum = quorum.await?.filter(|_| !is_mutated("restore needs no quorum"));
 
         match self.fetch_from_quorum(vec![Key::new(marker::KEY)]).await {
-            Err(SnapshotError::Backend(error)) => {
+            Err(AccessError::Backend(error)) => {
                 Err(SnapshotError::NoQuorum { reason: error.to_string() })
             }
-            result => result,
+            result => Ok(result?),
         }
     }
 
     /// Brings the records to the local replica, which the next plain read includes.
-    async fn fetch_from_quorum(&self, keys: Vec<Key>) -> Result<(), SnapshotError> {
+    async fn fetch_from_quorum(&self, keys: Vec<Key>) -> Result<(), AccessError> {
         let Some(size) = self.quorum else { return Ok(()) };
 
         let read =
@@ -40,7 +41,7 @@ impl Target {
         self.member.retrying(read).await.map(drop)
     }
 
-    pub(super) async fn get_children(&self, ids: &[ChildId]) -> Result<Vec<Stored>, SnapshotError> {
+    pub(super) async fn get_children(&self, ids: &[ChildId]) -> Result<Vec<Stored>, AccessError> {
         let member = &self.member;
         member.retrying(|| member.check_synced()).await?;
 
@@ -49,7 +50,7 @@ impl Target {
     }
 
     /// Writes records, and returns the keys of those that lost to a stored record.
-    pub(super) async fn put(&self, puts: &[Put]) -> Result<Vec<Key>, SnapshotError> {
+    pub(super) async fn put(&self, puts: &[Put]) -> Result<Vec<Key>, AccessError> {
         self.member.retrying(|| self.member.put_records_to(self.quorum, puts)).await
     }
 }

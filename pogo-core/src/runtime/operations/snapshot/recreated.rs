@@ -5,8 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{SnapshotError, merge::Planned, restore::RestoreReport, target::Target, unavailable};
-use crate::{history::Entry, id::ChildId};
+use super::{SnapshotError, merge::Planned, restore::RestoreReport, target::Target};
+use crate::{
+    history::Entry,
+    id::ChildId,
+    runtime::handle::access::{AccessError, unavailable},
+};
 
 #[derive(Default)]
 pub(super) struct Recreated {
@@ -92,7 +96,7 @@ impl Fork {
 }
 
 /// Fails with a transient error while the entity has an instance.
-async fn check_stopped(target: &Target, id: &ChildId) -> Result<(), SnapshotError> {
+async fn check_stopped(target: &Target, id: &ChildId) -> Result<(), AccessError> {
     let child = id.clone();
     if target.member.read(move |node| node.is_held(&child)).await? {
         return Err(unavailable(&format!("the paused entity {id:?} has not stopped")).into());

@@ -16,10 +16,13 @@ use crate::{
     membership::Guarantee,
     node::features::snapshot::{Stored, is_runnable, state_json},
     runtime::{
-        handle::supervisor::Supervisor,
+        handle::{
+            access::{Access, AccessError},
+            rows::checkpoint::workload_of,
+        },
         operations::{
-            loss::{Consequence, LossRecord},
-            rows::workload_of,
+            loss::{Consequence, LossRecord, change_loss_record, loss_record},
+            rows::census::read_census,
         },
     },
 };
@@ -55,7 +58,7 @@ impl Target {
             return Ok(());
         }
 
-        let record = member.loss_record().await?;
+        let record = loss_record(member).await?;
         if is_continued && (record.kinds.is_empty() || record.is_restore_exact.is_some()) {
             return Ok(());
         }
@@ -67,7 +70,7 @@ impl Target {
             return Ok(());
         }
 
-        let is_exact = !has_others && !member.has_sharded_entities().await?;
+        let is_exact = !has_others && !has_sharded_entities(member).await?;
         let mixed: BTreeMap<_, _> =
             lost.into_iter().filter(|_| !is_exact).map(|kind| (kind, Consequence::Mixed)).collect();
 
@@ -75,7 +78,8 @@ impl Target {
             record.kinds.extend(mixed.clone());
             record.is_restore_exact = repairs_rows.then_some(is_exact);
         };
-        member.change_loss_record(begin).await.map(drop)
+        change_loss_record(member, begin).await?;
+        Ok(())
     }
 
     async fn compare(
@@ -119,66 +123,64 @@ impl Target {
     }
 }
 
-impl<B> Supervisor<B> {
-    async fn has_sharded_entities(&self) -> Result<bool, SnapshotError> {
-        if self.stored_homes().await?.is_empty() {
-            return Ok(false);
-        }
-        Ok(self.retrying(|| self.census()).await?.iter().any(|census| census.rows > 0))
+async fn has_sharded_entities(member: &Access) -> Result<bool, AccessError> {
+    if member.stored_homes().await?.is_empty() {
+        return Ok(false);
+    }
+    Ok(member.retrying(|| read_census(member)).await?.iter().any(|census| census.rows > 0))
+}
+
+/// Returns the kinds of the saved entities that a restore has left out, and of which the status shows no fork.
+///
+/// A client can create a row just before its kind is closed. It can also create a child that stores nothing and deletes
+/// itself, which looks like a deletion after the save. A cluster that has not lost its data has many real deletions.
+pub(super) async fn incomplete_kinds(
+    member: &Access,
+    rows: &RowTargets,
+    children: &[IndexedChild],
+    report: &RestoreReport,
+    is_continued: bool,
+) -> Result<BTreeSet<Kind>, AccessError> {
+    let homes = report.recreated.iter().filter_map(|id| rows.homes.get(kind_of(id)));
+    let mut kinds: BTreeSet<_> = homes.map(|home| home.kind.clone()).collect();
+
+    let has_lost_data = is_continued || report.restored > report.unchanged;
+    if !has_lost_data {
+        return Ok(kinds);
     }
 
-    /// Returns the kinds of the saved entities that a restore has left out, and of which the status shows no fork.
-    ///
-    /// A client can create a row just before its kind is closed. It can also create a child that stores nothing and deletes
-    /// itself, which looks like a deletion after the save. A cluster that has not lost its data has many real deletions.
-    pub(super) async fn incomplete_kinds(
-        &self,
-        rows: &RowTargets,
-        children: &[IndexedChild],
-        report: &RestoreReport,
-        is_continued: bool,
-    ) -> Result<BTreeSet<Kind>, SnapshotError> {
-        let homes = report.recreated.iter().filter_map(|id| rows.homes.get(kind_of(id)));
-        let mut kinds: BTreeSet<_> = homes.map(|home| home.kind.clone()).collect();
+    let is_skipped = |child: &&IndexedChild| {
+        child.has_state && report.skipped.binary_search(&child.stateless.id).is_ok()
+    };
+    let skipped: Vec<_> = children.iter().filter(is_skipped).collect();
 
-        let has_lost_data = is_continued || report.restored > report.unchanged;
-        if !has_lost_data {
-            return Ok(kinds);
-        }
+    for batch in batches(&skipped, |_| true) {
+        let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
+        let stored = member.retrying(|| member.get_children(&ids)).await?;
 
-        let is_skipped = |child: &&IndexedChild| {
-            child.has_state && report.skipped.binary_search(&child.stateless.id).is_ok()
-        };
-        let skipped: Vec<_> = children.iter().filter(is_skipped).collect();
-
-        for batch in batches(&skipped, |_| true) {
-            let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
-            let stored = self.retrying(|| self.get_children(&ids)).await?;
-
-            let vacant = batch.iter().zip(stored).filter(|(_, stored)| is_vacant(stored));
-            kinds.extend(vacant.filter_map(|(child, _)| Some(child.entity.as_ref()?.kind.clone())));
-        }
-        Ok(kinds)
+        let vacant = batch.iter().zip(stored).filter(|(_, stored)| is_vacant(stored));
+        kinds.extend(vacant.filter_map(|(child, _)| Some(child.entity.as_ref()?.kind.clone())));
     }
+    Ok(kinds)
+}
 
-    /// Lets the kinds open, unless data was lost again during the restore. Only an exact restore also ends the report.
-    pub(super) async fn finish_repair(
-        &self,
-        incomplete: &BTreeSet<Kind>,
-    ) -> Result<(), SnapshotError> {
-        let finish = |record: &mut LossRecord| {
-            match record.is_restore_exact.take() {
-                Some(true) => record.clear(),
-                Some(false) => {
-                    record.kinds.values_mut().for_each(|kind| *kind = Consequence::Mixed);
-                }
-                None => {}
+/// Lets the kinds open, unless data was lost again during the restore. Only an exact restore also ends the report.
+pub(super) async fn finish_repair(
+    member: &Access,
+    incomplete: &BTreeSet<Kind>,
+) -> Result<(), AccessError> {
+    let finish = |record: &mut LossRecord| {
+        match record.is_restore_exact.take() {
+            Some(true) => record.clear(),
+            Some(false) => {
+                record.kinds.values_mut().for_each(|kind| *kind = Consequence::Mixed);
             }
+            None => {}
+        }
 
-            for kind in incomplete {
-                record.kinds.entry(kind.clone()).or_insert(Consequence::Incomplete);
-            }
-        };
-        self.change_loss_record(finish).await.map(drop)
-    }
+        for kind in incomplete {
+            record.kinds.entry(kind.clone()).or_insert(Consequence::Incomplete);
+        }
+    };
+    change_loss_record(member, finish).await.map(drop)
 }

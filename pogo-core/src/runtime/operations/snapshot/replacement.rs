@@ -1,17 +1,12 @@
 //! Replaces a child's state while no instance of it can write, and retains the old state as a fork (R41).
 
-use std::{
-    num::NonZeroU32,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    RETRY_INTERVAL, STEP_TIMEOUT,
-    state::{ATTEMPTS, ChildStateError, refused},
+use super::state::{
+    ATTEMPTS, ChildStateError, check_members, put_in_order, read_states, refused, shard_once_synced,
 };
 use crate::{
     id::{ChildId, Kind},
@@ -20,7 +15,13 @@ use crate::{
         Reply, Request, RequestError,
         features::snapshot::{FoundStates, HOLD_TIME, NewState, Obstacle, Source, Subject},
     },
-    runtime::{handle::supervisor::Supervisor, messages::command::Command},
+    runtime::{
+        handle::{
+            access::{Access, RETRY_INTERVAL, STEP_TIMEOUT},
+            supervisor::Supervisor,
+        },
+        operations::rows::states::replace_row,
+    },
     spec::limits::STATE_BYTES,
     time::{Clock, Timestamp},
 };
@@ -136,238 +137,234 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         state: Bytes,
     ) -> Result<ReplacedState, ChildStateError> {
-        match self.shard_once_synced(id).await? {
+        let member = &self.access();
+        match shard_once_synced(member, id).await? {
             Some(shard) => {
-                Box::pin(self.replace_row(id, &shard, NewState::Given(state), false)).await
+                Box::pin(replace_row(member, id, &shard, NewState::Given(state), false)).await
             }
-            None => self.replace_state(id, &Source::Given(state)).await,
+            None => replace_state(member, id, &Source::Given(state)).await,
         }
     }
+}
 
-    pub(super) async fn replace_state(
-        &self,
-        id: &ChildId,
-        source: &Source,
-    ) -> Result<ReplacedState, ChildStateError> {
-        self.check_replacement(id, source).await?;
-        let mut hold = Hold { clock: self.clock(), requested: None };
-        let result = self.replace_while_paused(id, source, &mut hold).await;
-        self.release(id, &hold).await;
-        let fork = result?;
-        let is_paused = self.subject(id).await.is_ok_and(|it| it.is_paused_by_client);
-        Ok(ReplacedState { id: id.clone(), fork, is_paused })
-    }
+pub(super) async fn replace_state(
+    member: &Access,
+    id: &ChildId,
+    source: &Source,
+) -> Result<ReplacedState, ChildStateError> {
+    check_replacement(member, id, source).await?;
+    let mut hold = Hold { clock: member.clock(), requested: None };
+    let result = replace_while_paused(member, id, source, &mut hold).await;
+    release(member, id, &hold).await;
+    let fork = result?;
+    let is_paused = read_subject(member, id).await.is_ok_and(|it| it.is_paused_by_client);
+    Ok(ReplacedState { id: id.clone(), fork, is_paused })
+}
 
-    /// Makes every check that is possible without disturbing the child.
-    pub(super) async fn check_replacement(
-        &self,
-        id: &ChildId,
-        source: &Source,
-    ) -> Result<(), ChildStateError> {
-        self.check_members(id).await?;
-        let found = self.read_states(id, None).await?;
-        let subject = self.await_subject(id, |_| None).await?;
-        self.plan_replacement(id, &found, &subject, source).map(drop)
-    }
+/// Makes every check that is possible without disturbing the child.
+pub(super) async fn check_replacement(
+    member: &Access,
+    id: &ChildId,
+    source: &Source,
+) -> Result<(), ChildStateError> {
+    check_members(member, id).await?;
+    let found = read_states(member, id, None).await?;
+    let subject = await_subject(member, id, |_| None).await?;
+    plan_replacement(member, id, &found, &subject, source).map(drop)
+}
 
-    /// Returns the name of the fork that retains the old state, if there was one.
-    async fn replace_while_paused(
-        &self,
-        id: &ChildId,
-        source: &Source,
-        hold: &mut Hold,
-    ) -> Result<Option<String>, ChildStateError> {
-        for _ in 0..ATTEMPTS {
-            self.acquire(id, hold).await?;
-            let stopped = self.await_subject(id, |it| hold.why_running(it)).await?;
-            // Every live member responds after it has received the pause. One that has just begun a start, or a replacement
-            // of its own, has sent that record by then. On gossip, the read of the state is that round trip.
-            let has_echoes = stopped.has_central_store && self.await_barrier(&stopped.kind).await?;
-            if stopped.every_member.is_some() {
-                self.read_states(id, stopped.every_member).await?;
-            }
-            let found = self.read_states(id, stopped.quorum).await?;
-            let subject = self.subject(id).await?;
-            if !hold.owns(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
-                continue;
-            }
-            let puts = self.plan_replacement(id, &found, &subject, source)?;
-            if self.store_replacement(id, puts, &subject, hold).await? {
-                if has_echoes {
-                    // A member that read the new state before its feed had the fork would report its own copy as lost.
-                    self.await_barrier(&subject.kind).await?;
-                }
-                return Ok(found.name_of_current());
-            }
+/// Returns the name of the fork that retains the old state, if there was one.
+async fn replace_while_paused(
+    member: &Access,
+    id: &ChildId,
+    source: &Source,
+    hold: &mut Hold,
+) -> Result<Option<String>, ChildStateError> {
+    for _ in 0..ATTEMPTS {
+        acquire(member, id, hold).await?;
+        let stopped = await_subject(member, id, |it| hold.why_running(it)).await?;
+        // Every live member responds after it has received the pause. One that has just begun a start, or a replacement
+        // of its own, has sent that record by then. On gossip, the read of the state is that round trip.
+        let has_echoes = stopped.has_central_store && await_barrier(member, &stopped.kind).await?;
+        if stopped.every_member.is_some() {
+            read_states(member, id, stopped.every_member).await?;
         }
-        Err(refused(id, "it keeps being resumed, or an instance keeps writing; try again"))
+        let found = read_states(member, id, stopped.quorum).await?;
+        let subject = read_subject(member, id).await?;
+        if !hold.owns(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
+            continue;
+        }
+        let puts = plan_replacement(member, id, &found, &subject, source)?;
+        if store_replacement(member, id, puts, &subject, hold).await? {
+            if has_echoes {
+                // A member that read the new state before its feed had the fork would report its own copy as lost.
+                await_barrier(member, &subject.kind).await?;
+            }
+            return Ok(found.name_of_current());
+        }
     }
+    Err(refused(id, "it keeps being resumed, or an instance keeps writing; try again"))
+}
 
-    /// Waits until the peers that run `kind` have received this member's writes to the store, and their reports have arrived.
-    ///
-    /// Returns `false` after a timeout. The caller may continue then, because compare-and-set fences an instance that it misses.
-    #[expect(
-        clippy::redundant_closure_for_method_calls,
-        reason = "a path is not generic over the lifetime"
-    )]
-    async fn await_barrier(&self, kind: &Kind) -> Result<bool, ChildStateError> {
-        let reply = self.inner.request(Request::Barrier(kind.clone())).await;
-        if !matches!(reply, Ok(Reply::Member(Ok(())))) {
+/// Waits until the peers that run `kind` have received this member's writes to the store, and their reports have arrived.
+///
+/// Returns `false` after a timeout. The caller may continue then, because compare-and-set fences an instance that it misses.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+async fn await_barrier(member: &Access, kind: &Kind) -> Result<bool, ChildStateError> {
+    let reply = member.request(Request::Barrier(kind.clone())).await;
+    if !matches!(reply, Ok(Reply::Member(Ok(())))) {
+        return Ok(false);
+    }
+    let clock = member.clock();
+    let deadline = clock.now().mono + BARRIER_TIMEOUT;
+    while clock.now().mono < deadline {
+        if member.read(move |node| node.has_all_echoes()).await? {
+            return Ok(true);
+        }
+        member.sleep(STOP_INTERVAL).await?;
+    }
+    Ok(false)
+}
+
+/// Waits for any other replacement, and then holds the child.
+async fn acquire(member: &Access, id: &ChildId, hold: &mut Hold) -> Result<(), ChildStateError> {
+    let subject = await_subject(member, id, |it| hold.why_taken(it)).await?;
+    if hold.owns(&subject) {
+        return Ok(());
+    }
+    let count = member.next_number();
+    let number = member.read(move |node| node.hold_number(count)).await?;
+    // A pause with an unknown outcome is released too.
+    hold.requested = Some((number, hold.clock.now().mono));
+    let result = request_transition(member, Request::Hold(id.clone(), number)).await;
+    result.map_err(|error| refused(id, format!("it cannot be paused: {error}")))
+}
+
+/// Ends the pause if it belongs to this replacement. If that keeps failing, the pause expires.
+async fn release(member: &Access, id: &ChildId, hold: &Hold) {
+    let Some((number, _)) = hold.requested else { return };
+    while let Err(error) = request_transition(member, Request::Release(id.clone(), number)).await {
+        let may_retry = (error.is_retryable() || error.may_have_applied()) && !hold.is_expiring();
+        if !may_retry || member.sleep(RETRY_INTERVAL).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn request_transition(member: &Access, request: Request) -> Result<(), RequestError> {
+    let Reply::Restarted(Err(error)) = member.request(request).await? else {
+        return Ok(());
+    };
+    Err(error)
+}
+
+/// Returns `false` if the state has changed since it was read.
+async fn store_replacement(
+    member: &Access,
+    id: &ChildId,
+    puts: Vec<Put>,
+    subject: &Subject,
+    hold: &Hold,
+) -> Result<bool, ChildStateError> {
+    let failed = |error| incomplete(id, reason_of(error));
+    for put in puts {
+        // Only the new state is conditional. Without a store, nothing but the pause keeps a new instance from writing first.
+        if put.expect != Expect::Newer && hold.is_expiring() {
+            return Err(refused(id, "its pause is about to expire; pause it and try again"));
+        }
+        if !put_in_order(member, vec![put], subject.quorum).await.map_err(failed)? {
             return Ok(false);
         }
-        let clock = self.clock();
-        let deadline = clock.now().mono + BARRIER_TIMEOUT;
-        while clock.now().mono < deadline {
-            if self.read(move |node| node.has_all_echoes()).await? {
-                return Ok(true);
-            }
-            self.inner.ask(|reply| Command::Sleep(STOP_INTERVAL, reply)).await?;
-        }
-        Ok(false)
     }
-
-    /// Waits for any other replacement, and then holds the child.
-    async fn acquire(&self, id: &ChildId, hold: &mut Hold) -> Result<(), ChildStateError> {
-        let subject = self.await_subject(id, |it| hold.why_taken(it)).await?;
-        if hold.owns(&subject) {
-            return Ok(());
-        }
-        let count = self.inner.facts.holds.fetch_add(1, Ordering::Relaxed);
-        let number = self.read(move |node| node.hold_number(count)).await?;
-        // A pause with an unknown outcome is released too.
-        hold.requested = Some((number, hold.clock.now().mono));
-        let result = self.request_transition(Request::Hold(id.clone(), number)).await;
-        result.map_err(|error| refused(id, format!("it cannot be paused: {error}")))
-    }
-
-    /// Ends the pause if it belongs to this replacement. If that keeps failing, the pause expires.
-    async fn release(&self, id: &ChildId, hold: &Hold) {
-        let Some((number, _)) = hold.requested else { return };
-        while let Err(error) = self.request_transition(Request::Release(id.clone(), number)).await {
-            let may_retry =
-                (error.is_retryable() || error.may_have_applied()) && !hold.is_expiring();
-            if !may_retry || self.inner.ask(|it| Command::Sleep(RETRY_INTERVAL, it)).await.is_err()
-            {
-                return;
-            }
+    if !subject.has_central_store {
+        // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
+        read_states(member, id, subject.every_member).await.map_err(failed)?;
+        if !hold.covers(&await_subject(member, id, |_| None).await.map_err(failed)?) {
+            return Err(incomplete(id, "it was resumed before every member had the new state"));
         }
     }
+    Ok(true)
+}
 
-    async fn request_transition(&self, request: Request) -> Result<(), RequestError> {
-        let Reply::Restarted(Err(error)) = self.inner.request(request).await? else {
-            return Ok(());
+async fn read_subject(member: &Access, id: &ChildId) -> Result<Subject, ChildStateError> {
+    let child = id.clone();
+    let subject = member.read(move |node| node.subject(&child)).await?;
+    subject.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })
+}
+
+/// Waits until no unreachable member may run the child, and `why_wait` returns no reason either.
+async fn await_subject(
+    member: &Access,
+    id: &ChildId,
+    why_wait: impl Fn(&Subject) -> Option<String> + Send,
+) -> Result<Subject, ChildStateError> {
+    let clock = member.clock();
+    let began = clock.now().mono;
+    loop {
+        let subject = read_subject(member, id).await?;
+        let reason = match &subject.obstacle {
+            Some(Obstacle::Permanent(reason)) => return Err(refused(id, reason)),
+            Some(Obstacle::Transient(reason)) => Some(reason.clone()),
+            None => why_wait(&subject),
         };
-        Err(error)
-    }
-
-    /// Returns `false` if the state has changed since it was read.
-    async fn store_replacement(
-        &self,
-        id: &ChildId,
-        puts: Vec<Put>,
-        subject: &Subject,
-        hold: &Hold,
-    ) -> Result<bool, ChildStateError> {
-        let failed = |error| incomplete(id, reason_of(error));
-        for put in puts {
-            // Only the new state is conditional. Without a store, nothing but the pause keeps a new instance from writing first.
-            if put.expect != Expect::Newer && hold.is_expiring() {
-                return Err(refused(id, "its pause is about to expire; pause it and try again"));
-            }
-            if !self.put_in_order(vec![put], subject.quorum).await.map_err(failed)? {
-                return Ok(false);
-            }
+        let Some(reason) = reason else { return Ok(subject) };
+        let waited = clock.now().mono.since(began);
+        if waited >= STEP_TIMEOUT {
+            return Err(refused(id, format!("timed out after {STEP_TIMEOUT:?}: {reason}")));
         }
-        if !subject.has_central_store {
-            // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
-            self.read_states(id, subject.every_member).await.map_err(failed)?;
-            if !hold.covers(&self.await_subject(id, |_| None).await.map_err(failed)?) {
-                return Err(incomplete(id, "it was resumed before every member had the new state"));
-            }
-        }
-        Ok(true)
+        let interval = (waited / 4).clamp(STOP_INTERVAL, RETRY_INTERVAL);
+        member.sleep(interval).await?;
     }
+}
 
-    async fn subject(&self, id: &ChildId) -> Result<Subject, ChildStateError> {
-        let child = id.clone();
-        let subject = self.read(move |node| node.subject(&child)).await?;
-        subject.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })
+fn plan_replacement(
+    member: &Access,
+    id: &ChildId,
+    found: &FoundStates,
+    subject: &Subject,
+    source: &Source,
+) -> Result<Vec<Put>, ChildStateError> {
+    let kind = &subject.kind;
+    let is_entity =
+        subject.is_entity || (member.kinds().code(kind).is_none() && found.is_of_entity());
+    let adapt =
+        |current: Option<Bytes>, new| adapt_state(member, kind, is_entity, current.as_deref(), new);
+    found.replace(source, is_entity, member.clock().now().wall, adapt).map_err(|it| refused(id, it))
+}
+
+/// Returns the state to store in place of `current`, or the reason why `new` is not acceptable.
+pub(in crate::runtime::operations) fn adapt_state(
+    member: &Access,
+    kind: &Kind,
+    is_entity: bool,
+    current: Option<&[u8]>,
+    new: NewState,
+) -> Result<Bytes, String> {
+    let code = member.kinds().code(kind);
+    let settings = code.as_ref().and_then(|it| it.entity_settings());
+    let (edit, mut state) = match new {
+        NewState::Given(state) => (settings.and_then(|it| it.set_state), state),
+        NewState::Stored(state) => (settings.and_then(|it| it.restore_state), state),
+    };
+    if let Some(edit) = edit {
+        state = edit(current, &state)?.into();
+    } else if is_entity {
+        return Err(format!(
+            "this member does not run the kind {kind:?}: send the request to a member that does, with release 0.5.0 or later"
+        ));
+    } else if let Some(Err(error)) = code.map(|it| it.check_state(&state)) {
+        return Err(format!("the kind {kind:?} cannot decode the new state: {error}"));
     }
-
-    /// Waits until no unreachable member may run the child, and `why_wait` returns no reason either.
-    async fn await_subject(
-        &self,
-        id: &ChildId,
-        why_wait: impl Fn(&Subject) -> Option<String> + Send,
-    ) -> Result<Subject, ChildStateError> {
-        let clock = self.clock();
-        let began = clock.now().mono;
-        loop {
-            let subject = self.subject(id).await?;
-            let reason = match &subject.obstacle {
-                Some(Obstacle::Permanent(reason)) => return Err(refused(id, reason)),
-                Some(Obstacle::Transient(reason)) => Some(reason.clone()),
-                None => why_wait(&subject),
-            };
-            let Some(reason) = reason else { return Ok(subject) };
-            let waited = clock.now().mono.since(began);
-            if waited >= STEP_TIMEOUT {
-                return Err(refused(id, format!("timed out after {STEP_TIMEOUT:?}: {reason}")));
-            }
-            let interval = (waited / 4).clamp(STOP_INTERVAL, RETRY_INTERVAL);
-            self.inner.ask(|reply| Command::Sleep(interval, reply)).await?;
+    let limit = member.capabilities().map_or(STATE_BYTES, |it| it.max_value_bytes);
+    let limit = limit.min(STATE_BYTES);
+    match state.len() {
+        len if len > limit => {
+            Err(format!("the state has {len} bytes, at most {limit} are allowed"))
         }
-    }
-
-    fn plan_replacement(
-        &self,
-        id: &ChildId,
-        found: &FoundStates,
-        subject: &Subject,
-        source: &Source,
-    ) -> Result<Vec<Put>, ChildStateError> {
-        let kind = &subject.kind;
-        let is_entity =
-            subject.is_entity || (self.inner.kinds.code(kind).is_none() && found.is_of_entity());
-        let adapt = |current: Option<Bytes>, new| {
-            self.adapt_state(kind, is_entity, current.as_deref(), new)
-        };
-        found
-            .replace(source, is_entity, self.clock().now().wall, adapt)
-            .map_err(|it| refused(id, it))
-    }
-
-    /// Returns the state to store in place of `current`, or the reason why `new` is not acceptable.
-    pub(in crate::runtime::operations) fn adapt_state(
-        &self,
-        kind: &Kind,
-        is_entity: bool,
-        current: Option<&[u8]>,
-        new: NewState,
-    ) -> Result<Bytes, String> {
-        let code = self.inner.kinds.code(kind);
-        let settings = code.as_ref().and_then(|it| it.entity_settings());
-        let (edit, mut state) = match new {
-            NewState::Given(state) => (settings.and_then(|it| it.set_state), state),
-            NewState::Stored(state) => (settings.and_then(|it| it.restore_state), state),
-        };
-        if let Some(edit) = edit {
-            state = edit(current, &state)?.into();
-        } else if is_entity {
-            return Err(format!(
-                "this member does not run the kind {kind:?}: send the request to a member that does, with release 0.5.0 or later"
-            ));
-        } else if let Some(Err(error)) = code.map(|it| it.check_state(&state)) {
-            return Err(format!("the kind {kind:?} cannot decode the new state: {error}"));
-        }
-        let limit = self.inner.facts.backend().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        let limit = limit.min(STATE_BYTES);
-        match state.len() {
-            len if len > limit => {
-                Err(format!("the state has {len} bytes, at most {limit} are allowed"))
-            }
-            _ => Ok(state),
-        }
+        _ => Ok(state),
     }
 }
 

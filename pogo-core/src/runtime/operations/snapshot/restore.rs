@@ -11,15 +11,16 @@ use serde::{Deserialize, Serialize};
 use super::{
     SnapshotError,
     file::{IndexedChild, SnapshotFile},
-    marker::UnfinishedRestore,
+    marker::{UnfinishedRestore, continued_restore},
     merge::{FirstPass, Merge},
     recreated::Recreated,
+    repair::{finish_repair, incomplete_kinds},
     row_import::Import,
     row_targets::RowTargets,
+    seal::{seal, store_generations},
     source::Source,
     spool::Slot,
     target::Target,
-    unavailable,
 };
 use crate::{
     id::{ChildId, MemberName},
@@ -29,7 +30,10 @@ use crate::{
         sets::plan::set_key,
         snapshot::{ClusterSnapshot, Coverage, epoch_write, is_zero},
     },
-    runtime::handle::supervisor::Supervisor,
+    runtime::handle::{
+        access::{Access, AccessError, unavailable},
+        supervisor::Supervisor,
+    },
     store::LARGEST_EPOCH,
 };
 
@@ -198,10 +202,11 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
+        let member = &self.access();
         let index: Vec<_> =
             snapshot.children.iter().map(|it| IndexedChild::new(it, None)).collect();
         let rows = snapshot.rows.iter().cloned().map(Slot::InMemory).collect();
-        self.restore(snapshot, (index, rows), Source::MEMORY, options, progress).await
+        restore(member, snapshot, (index, rows), Source::MEMORY, options, progress).await
     }
 
     /// Like [`restore_snapshot`](Self::restore_snapshot), but holds only one batch of states in memory. It reads the
@@ -218,128 +223,137 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
+        let member = &self.access();
         let SnapshotFile { source, checksum, outline, children, rows, failure, .. } = file;
         if let Some(error) = failure {
             return Err(SnapshotError::File { reason: error.to_string() });
         }
-        self.restore(&outline, (children, rows), Source::file(source, checksum), options, progress)
-            .await
+        restore(
+            member,
+            &outline,
+            (children, rows),
+            Source::file(source, checksum),
+            options,
+            progress,
+        )
+        .await
     }
+}
 
-    /// Checks the children and rows in `content`, writes the rest of `outline`, and then writes them.
-    async fn restore(
-        &self,
-        outline: &ClusterSnapshot,
-        content: (Vec<IndexedChild>, Vec<Slot<Bytes>>),
-        source: Source,
-        options: RestoreOptions,
-        mut progress: impl FnMut(&RestoreReport),
-    ) -> Result<RestoreReport, SnapshotError> {
-        let member = self.over();
-        let is_whole = outline.coverage != Coverage::Selection;
-        let total = content.0.len() + outline.homes.iter().map(|home| home.rows).sum::<usize>();
+/// Checks the children and rows in `content`, writes the rest of `outline`, and then writes them.
+async fn restore(
+    member: &Access,
+    outline: &ClusterSnapshot,
+    content: (Vec<IndexedChild>, Vec<Slot<Bytes>>),
+    source: Source,
+    options: RestoreOptions,
+    mut progress: impl FnMut(&RestoreReport),
+) -> Result<RestoreReport, SnapshotError> {
+    let is_whole = outline.coverage != Coverage::Selection;
+    let total = content.0.len() + outline.homes.iter().map(|home| home.rows).sum::<usize>();
 
-        let mut unfinished = UnfinishedRestore::new(total, source.checksum(outline), options);
-        let earlier = if is_whole {
-            member.continued_restore(&unfinished, outline.coverage).await?
-        } else {
-            None
-        };
-        let is_continued = earlier.is_some();
-        let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);
+    let mut unfinished = UnfinishedRestore::new(total, source.checksum(outline), options);
+    let earlier = if is_whole {
+        continued_restore(member, &unfinished, outline.coverage).await?
+    } else {
+        None
+    };
+    let is_continued = earlier.is_some();
+    let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);
 
-        let plan = RowTargets::plan(&member, outline, content, &source, options, has_all_rows);
-        let (rows, children) = &Box::pin(plan).await?;
+    let plan = RowTargets::plan(member, outline, content, &source, options, has_all_rows);
+    let (rows, children) = &Box::pin(plan).await?;
 
-        let mut target = Target::read(member, children).await?;
-        target.check(outline, children, rows, options).await?;
+    let mut target = Target::read(member.clone(), children).await?;
+    target.check(outline, children, rows, options).await?;
 
-        let from_scope = target.other_scope(outline).map(str::to_owned);
-        let mut report = RestoreReport { total, from_scope, ..Default::default() };
-        progress(&report);
+    let from_scope = target.other_scope(outline).map(str::to_owned);
+    let mut report = RestoreReport { total, from_scope, ..Default::default() };
+    progress(&report);
 
-        let may_repair = !options.dry_run && outline.coverage == Coverage::Whole;
-        if may_repair {
-            Box::pin(target.begin_repair(rows, children, &source, is_continued)).await?;
-        }
-        if !options.dry_run {
-            rows.prepare(&target.member).await?;
-        }
-        unfinished.has_all_rows = rows.are_restored;
-        let marker = if is_whole && !options.dry_run && !is_mutated("restore is not recorded") {
-            self.seal().await?;
-            Some(target.mark(&unfinished, outline.coverage).await?)
-        } else {
-            None
-        };
-
-        report.forgotten = self.restore_outline(outline, &target, options).await?;
-        let generations = self.retrying(|| self.store_generations()).await?;
-
-        let import = Import { member: &target.member, targets: rows, options, report: &mut report };
-        Box::pin(import.run(&source, &mut progress)).await?;
-
-        let merge = Merge {
-            target: &target,
-            outline,
-            children,
-            source: &source,
-            options: RestoreOptions { revive: options.revive || options.overwrite, ..options },
-            report,
-            first_pass: FirstPass::default(),
-            recreated: Recreated::default(),
-        };
-        let report = merge.run(progress).await?;
-
-        if may_repair {
-            let incomplete = self.incomplete_kinds(rows, children, &report, is_continued).await?;
-            self.finish_repair(&incomplete).await?;
-        }
-        if let Some(version) = marker {
-            unfinished.has_all_rows = rows.is_bulk && !rows.homes.is_empty();
-            target.finish(&unfinished, version, &generations).await?;
-        }
-        Ok(report)
+    let may_repair = !options.dry_run && outline.coverage == Coverage::Whole;
+    if may_repair {
+        Box::pin(target.begin_repair(rows, children, &source, is_continued)).await?;
     }
-
-    /// Writes the epoch, the cordons and the sets. Returns the names that the snapshot forgets.
-    async fn restore_outline(
-        &self,
-        outline: &ClusterSnapshot,
-        target: &Target,
-        options: RestoreOptions,
-    ) -> Result<Vec<MemberName>, SnapshotError> {
-        if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
-            self.retrying(|| self.restore_epoch(epoch, target)).await?;
-        }
-        let forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
-        if !options.dry_run {
-            for (set, record) in &outline.sets {
-                let put = Put { key: set_key(set), record: record.clone(), expect: Expect::Newer };
-                target.put(&[put]).await?;
-            }
-        }
-        Ok(forgotten)
+    if !options.dry_run {
+        rows.prepare(&target.member).await?;
     }
+    unfinished.has_all_rows = rows.are_restored;
+    let marker = if is_whole && !options.dry_run && !is_mutated("restore is not recorded") {
+        seal(member).await?;
+        Some(target.mark(&unfinished, outline.coverage).await?)
+    } else {
+        None
+    };
 
-    /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
-    /// transient error until this member's session has the new epoch.
-    async fn restore_epoch(&self, saved: TokenEpoch, target: &Target) -> Result<(), SnapshotError> {
-        if target.capabilities.claims == Guarantee::None {
-            return target.put(&[epoch_write(saved.number)]).await.map(drop);
-        }
-        if saved.counter.is_some() && self.token_epoch(0).await? == Some(saved) {
-            return Ok(());
-        }
-        if saved.number >= LARGEST_EPOCH {
-            let what = "a fencing epoch above that of the snapshot";
-            return Err(MembershipError::Unsupported { backend: "the backend", what }.into());
-        }
-        if self.token_epoch(saved.number + 1).await?.is_none_or(|it| it.number <= saved.number) {
-            return Err(
-                unavailable("this member has not rejoined with the new fencing epoch").into()
-            );
-        }
-        Ok(())
+    report.forgotten = restore_outline(member, outline, &target, options).await?;
+    let generations = member.retrying(|| store_generations(member)).await?;
+
+    let import = Import { member: &target.member, targets: rows, options, report: &mut report };
+    Box::pin(import.run(&source, &mut progress)).await?;
+
+    let merge = Merge {
+        target: &target,
+        outline,
+        children,
+        source: &source,
+        options: RestoreOptions { revive: options.revive || options.overwrite, ..options },
+        report,
+        first_pass: FirstPass::default(),
+        recreated: Recreated::default(),
+    };
+    let report = merge.run(progress).await?;
+
+    if may_repair {
+        let incomplete = incomplete_kinds(member, rows, children, &report, is_continued).await?;
+        finish_repair(member, &incomplete).await?;
     }
+    if let Some(version) = marker {
+        unfinished.has_all_rows = rows.is_bulk && !rows.homes.is_empty();
+        target.finish(&unfinished, version, &generations).await?;
+    }
+    Ok(report)
+}
+
+/// Writes the epoch, the cordons and the sets. Returns the names that the snapshot forgets.
+async fn restore_outline(
+    member: &Access,
+    outline: &ClusterSnapshot,
+    target: &Target,
+    options: RestoreOptions,
+) -> Result<Vec<MemberName>, SnapshotError> {
+    if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
+        member.retrying(|| restore_epoch(member, epoch, target)).await?;
+    }
+    let forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
+    if !options.dry_run {
+        for (set, record) in &outline.sets {
+            let put = Put { key: set_key(set), record: record.clone(), expect: Expect::Newer };
+            target.put(&[put]).await?;
+        }
+    }
+    Ok(forgotten)
+}
+
+/// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
+/// transient error until this member's session has the new epoch.
+async fn restore_epoch(
+    member: &Access,
+    saved: TokenEpoch,
+    target: &Target,
+) -> Result<(), AccessError> {
+    if target.capabilities.claims == Guarantee::None {
+        return target.put(&[epoch_write(saved.number)]).await.map(drop);
+    }
+    if saved.counter.is_some() && member.token_epoch(0).await? == Some(saved) {
+        return Ok(());
+    }
+    if saved.number >= LARGEST_EPOCH {
+        let what = "a fencing epoch above that of the snapshot";
+        return Err(MembershipError::Unsupported { backend: "the backend", what }.into());
+    }
+    if member.token_epoch(saved.number + 1).await?.is_none_or(|it| it.number <= saved.number) {
+        return Err(unavailable("this member has not rejoined with the new fencing epoch").into());
+    }
+    Ok(())
 }

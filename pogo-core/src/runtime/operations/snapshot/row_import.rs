@@ -6,7 +6,6 @@ use super::{
     row_targets::RowTargets,
     source::Source,
     state::ChildStateError,
-    unavailable,
 };
 use crate::{
     host::{
@@ -16,8 +15,15 @@ use crate::{
     membership::rows::{Expected, LoadedRow, RowCommit, RowRequest, RowResponse},
     node::features::snapshot::{NewState, SavedRow, pending_effects},
     runtime::{
-        handle::supervisor::Supervisor,
-        operations::rows::{PAGE_ROWS, mismatch, outbox_of, workload_of},
+        handle::{
+            access::{
+                Access, AccessError,
+                rows::{PAGE_ROWS, mismatch},
+                unavailable,
+            },
+            rows::checkpoint::{outbox_of, workload_of},
+        },
+        operations::rows::states::replace_row,
     },
     shard,
 };
@@ -27,7 +33,7 @@ const ATTEMPTS: usize = 4;
 
 /// The part of a restore that writes rows.
 pub(super) struct Import<'a> {
-    pub(super) member: &'a Supervisor<()>,
+    pub(super) member: &'a Access,
     pub(super) targets: &'a RowTargets,
     pub(super) options: RestoreOptions,
     pub(super) report: &'a mut RestoreReport,
@@ -131,7 +137,7 @@ impl Import<'_> {
     }
 
     /// Returns whether each commit is known to have been applied.
-    async fn import(&self, batch: Vec<RowCommit>) -> Result<Vec<bool>, SnapshotError> {
+    async fn import(&self, batch: Vec<RowCommit>) -> Result<Vec<bool>, AccessError> {
         // A repetition is harmless: if the first attempt was applied, the second one finds other tags.
         let import = || self.member.ask_rows(RowRequest::Import(batch.clone()));
         let response = self.member.retrying(import).await?;
@@ -223,7 +229,8 @@ impl Import<'_> {
             shard.ok_or_else(|| not_overwritten(format!("no member runs the kind of {id:?}")))?;
 
         let is_dry_run = self.options.dry_run;
-        match self.member.replace_row(&id, &shard, NewState::Stored(checkpoint), is_dry_run).await {
+        match replace_row(self.member, &id, &shard, NewState::Stored(checkpoint), is_dry_run).await
+        {
             Ok(_) => {}
             Err(ChildStateError::Stopped(stopped)) => return Err(stopped.into()),
             Err(error) => return Err(not_overwritten(error.to_string())),

@@ -15,7 +15,13 @@ use crate::{
     membership::rows::{Home, PageQuery, RowRequest},
     mutant::is_mutated,
     node::features::snapshot::{ClusterSnapshot, Coverage, SavedHome},
-    runtime::handle::supervisor::Supervisor,
+    runtime::{
+        handle::access::{Access, AccessError},
+        operations::{
+            loss::{loss_record, record_loss},
+            rows::census::read_census,
+        },
+    },
 };
 
 /// The saved entities that are restored as rows.
@@ -52,7 +58,7 @@ impl RowTargets {
     ///
     /// `has_all_rows` means that an earlier attempt has written the rows.
     pub(super) async fn plan(
-        member: &Supervisor<()>,
+        member: &Access,
         outline: &ClusterSnapshot,
         (children, chunks): (Vec<IndexedChild>, Vec<Slot<Bytes>>),
         source: &Source,
@@ -60,7 +66,7 @@ impl RowTargets {
         has_all_rows: bool,
     ) -> Result<(Self, Vec<IndexedChild>), SnapshotError> {
         member.retrying(|| member.check_synced()).await?;
-        member.retrying(|| member.record_loss()).await?;
+        member.retrying(|| record_loss(member)).await?;
         let mut homes = member.stored_homes().await?;
 
         let mut new_homes = Vec::new();
@@ -99,7 +105,7 @@ impl RowTargets {
             are_restored: false,
         };
         if targets.is_bulk && has_all_rows {
-            let closed = member.closed_kinds().await?;
+            let closed = closed_kinds(member).await?;
             targets.are_restored = targets.homes.keys().all(|kind| !closed.contains(kind));
         }
 
@@ -129,13 +135,13 @@ impl RowTargets {
     }
 
     /// Refuses a bulk restore into a kind that is in use. Tags have no order, so nothing shows whether a row is newer.
-    async fn check_empty(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
+    async fn check_empty(&self, member: &Access) -> Result<(), SnapshotError> {
         if !self.is_bulk || self.are_restored || self.homes.len() == self.new_homes.len() {
             return Ok(());
         }
 
         // A closed kind has only the rows of an earlier attempt, or those that a loss of data has left.
-        let closed = member.closed_kinds().await?;
+        let closed = closed_kinds(member).await?;
         for kind in self.homes.keys().filter(|it| !closed.contains(it)) {
             let query = PageQuery { with_values: false, ..PageQuery::new(kind.clone(), 1) };
 
@@ -153,7 +159,7 @@ impl RowTargets {
     /// Returns the saved rows whose kinds are not sharded here.
     async fn rows_as_children(
         &self,
-        member: &Supervisor<()>,
+        member: &Access,
         saved: &[SavedHome],
         source: &Source,
     ) -> Result<Vec<IndexedChild>, SnapshotError> {
@@ -167,8 +173,7 @@ impl RowTargets {
                     continue;
                 };
 
-                let settings =
-                    member.inner.kinds.code(&home.kind).and_then(|it| it.entity_settings());
+                let settings = member.kinds().code(&home.kind).and_then(|it| it.entity_settings());
                 let configured = settings.and_then(|it| it.spec(row.id.clone(), &home.kind));
                 let spec = configured.unwrap_or_else(|| home.spec_of(row.id.clone()));
 
@@ -182,8 +187,8 @@ impl RowTargets {
         Ok(children)
     }
 
-    /// Creates the homes. In a bulk restore, no entity of these kinds then runs until [`Supervisor::open_kinds`].
-    pub(super) async fn prepare(&self, member: &Supervisor<()>) -> Result<(), SnapshotError> {
+    /// Creates the homes. In a bulk restore, no entity of these kinds then runs until [`open_kinds`].
+    pub(super) async fn prepare(&self, member: &Access) -> Result<(), SnapshotError> {
         if self.are_restored {
             return Ok(());
         }
@@ -200,7 +205,7 @@ impl RowTargets {
         }
 
         if self.is_bulk && !self.homes.is_empty() && !is_mutated("restore closes no kind") {
-            member.close_kinds(self.homes.keys().cloned().collect()).await?;
+            close_kinds(member, self.homes.keys().cloned().collect()).await?;
         }
         Ok(())
     }
@@ -211,44 +216,44 @@ fn saved_rows(outline: &ClusterSnapshot, kind: &Kind) -> usize {
 }
 
 /// Returns whether a kind without a home has members or children.
-async fn is_used(member: &Supervisor<()>, kind: &Kind) -> Result<bool, SnapshotError> {
+async fn is_used(member: &Access, kind: &Kind) -> Result<bool, SnapshotError> {
     let name = kind.clone();
     let is_offered = member.read(move |node| node.is_kind_offered(&name)).await?;
-    Ok(is_offered || !member.children_page(&format!("{kind}/"), None, 1).await?.is_empty())
+    Ok(is_offered || !member.handle().children_page(&format!("{kind}/"), None, 1).await?.is_empty())
 }
 
-impl<B> Supervisor<B> {
-    async fn closed_kinds(&self) -> Result<Vec<Kind>, SnapshotError> {
-        if self.stored_homes().await?.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let kinds = self.retrying(|| self.census()).await?.into_iter();
-        Ok(kinds.filter(|it| it.is_closed).map(|it| it.home.kind).collect())
+async fn closed_kinds(member: &Access) -> Result<Vec<Kind>, AccessError> {
+    if member.stored_homes().await?.is_empty() {
+        return Ok(Vec::new());
     }
 
-    /// Keeps the entities of these kinds from running, in addition to those that are closed already.
-    pub(in crate::runtime::operations) async fn close_kinds(
-        &self,
-        mut kinds: Vec<Kind>,
-    ) -> Result<(), SnapshotError> {
-        kinds.extend(self.closed_kinds().await?);
-        self.retrying(|| self.ask_rows(RowRequest::Close(kinds.clone()))).await.map(drop)
+    let kinds = member.retrying(|| read_census(member)).await?.into_iter();
+    Ok(kinds.filter(|it| it.is_closed).map(|it| it.home.kind).collect())
+}
+
+/// Keeps the entities of these kinds from running, in addition to those that are closed already.
+pub(in crate::runtime::operations) async fn close_kinds(
+    member: &Access,
+    mut kinds: Vec<Kind>,
+) -> Result<(), AccessError> {
+    kinds.extend(closed_kinds(member).await?);
+    member.retrying(|| member.ask_rows(RowRequest::Close(kinds.clone()))).await.map(drop)
+}
+
+/// Opens all kinds, except those that a loss of data keeps closed. Returns whether it has opened any.
+pub(in crate::runtime::operations) async fn open_kinds(
+    member: &Access,
+) -> Result<bool, AccessError> {
+    let closed = closed_kinds(member).await?;
+    if closed.is_empty() {
+        return Ok(false);
     }
 
-    /// Opens all kinds, except those that a loss of data keeps closed. Returns whether it has opened any.
-    pub(in crate::runtime::operations) async fn open_kinds(&self) -> Result<bool, SnapshotError> {
-        let closed = self.closed_kinds().await?;
-        if closed.is_empty() {
-            return Ok(false);
-        }
-
-        let lost = self.loss_record().await?.closed_kinds();
-        if closed.iter().all(|kind| lost.contains(kind)) {
-            return Ok(false);
-        }
-
-        self.retrying(|| self.ask_rows(RowRequest::Close(lost.clone()))).await?;
-        Ok(true)
+    let lost = loss_record(member).await?.closed_kinds();
+    if closed.iter().all(|kind| lost.contains(kind)) {
+        return Ok(false);
     }
+
+    member.retrying(|| member.ask_rows(RowRequest::Close(lost.clone()))).await?;
+    Ok(true)
 }

@@ -1,13 +1,19 @@
 //! Reads a snapshot from the backend.
 
-use super::{SnapshotError, batches, dump::Dump, unavailable};
+use super::{SnapshotError, batches, dump::Dump, marker::read_marker};
 use crate::{
     id::ChildId,
     membership::{Guarantee, TokenEpoch},
     node::features::snapshot::{
         ClusterSnapshot, Coverage, Origin, SavedChild, cordon_key, epoch_key, state_json,
     },
-    runtime::handle::supervisor::Supervisor,
+    runtime::{
+        handle::{
+            access::{Access, AccessError, unavailable},
+            supervisor::Supervisor,
+        },
+        operations::{loss::record_loss, rows::states::row_checkpoint},
+    },
 };
 
 const DURING_RESTORE: &str =
@@ -24,12 +30,13 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
+        let member = &self.access();
         if self.homes().shard_of(id).is_some() {
-            return self.row_checkpoint(id).await;
+            return Ok(row_checkpoint(member, id).await?);
         }
 
         let [state_key, _] = SavedChild::keys(id);
-        let record = self.get_records(vec![state_key]).await?.pop().flatten();
+        let record = member.get_records(vec![state_key]).await?.pop().flatten();
         Ok(record.as_ref().and_then(state_json))
     }
 
@@ -52,8 +59,9 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
-        let mut snapshot = self.new_outline().await?;
-        let why_inexact = match Dump::read(&self.over(), &mut snapshot, false).await? {
+        let member = &self.access();
+        let mut snapshot = new_outline(member).await?;
+        let why_inexact = match Dump::read(member, &mut snapshot, false).await? {
             Ok(mut dump) => {
                 while let Some(batch) = dump.next_batch().await? {
                     snapshot.children.extend(batch);
@@ -64,122 +72,126 @@ impl<B> Supervisor<B> {
                 dump.obstacle
             }
             Err(reason) => {
-                self.add_each_child(&mut snapshot, &reason).await?;
+                add_each_child(member, &mut snapshot, &reason).await?;
                 Some(reason)
             }
         };
-        self.add_alarms(&mut snapshot).await?;
-        snapshot.epoch = self.read_epoch().await?;
-        self.set_origin(&mut snapshot, why_inexact);
+        add_alarms(member, &mut snapshot).await?;
+        snapshot.epoch = read_epoch(member).await?;
+        set_origin(member, &mut snapshot, why_inexact);
         Ok(snapshot)
     }
+}
 
-    async fn add_each_child(
-        &self,
-        snapshot: &mut ClusterSnapshot,
-        why_inexact: &str,
-    ) -> Result<(), SnapshotError> {
-        let listed = self.list_children(snapshot, why_inexact).await?;
-        for batch in batches(&listed, |(_, has_state)| *has_state) {
-            let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
-            let stored = self.retrying(|| self.get_children(&ids)).await?;
-            let children = ids.into_iter().zip(stored);
-            snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
-        }
-        Ok(())
+async fn add_each_child(
+    member: &Access,
+    snapshot: &mut ClusterSnapshot,
+    why_inexact: &str,
+) -> Result<(), SnapshotError> {
+    let listed = list_children(member, snapshot, why_inexact).await?;
+    for batch in batches(&listed, |(_, has_state)| *has_state) {
+        let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
+        let stored = member.retrying(|| member.get_children(&ids)).await?;
+        let children = ids.into_iter().zip(stored);
+        snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
+    }
+    Ok(())
+}
+
+pub(super) fn set_origin(
+    member: &Access,
+    snapshot: &mut ClusterSnapshot,
+    why_inexact: Option<String>,
+) {
+    let is_partial = snapshot.coverage == Coverage::DuringRestore;
+    let why_inexact = is_partial.then(|| DURING_RESTORE.to_owned()).or(why_inexact);
+
+    let scope = member.scope().map(|it| it.as_str().to_owned());
+    snapshot.origin = Some(Origin { scope, why_inexact });
+}
+
+/// Returns a snapshot that has only the alarms and the number of running children.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub(super) async fn new_outline(member: &Access) -> Result<ClusterSnapshot, SnapshotError> {
+    member.retrying(|| member.check_synced()).await?;
+    member.retrying(|| record_loss(member)).await?;
+    let is_rolled_back = member.read(|node| node.has_rolled_back_entity()).await?;
+
+    Ok(ClusterSnapshot {
+        epoch: None,
+        running: member.read(|node| node.count_held()).await?,
+        cordons: Vec::new(),
+        children: Vec::new(),
+        sets: Vec::new(),
+        alarms: member.read(|node| node.alarm_records()).await?,
+        origin: None,
+        coverage: if is_rolled_back { Coverage::DuringRestore } else { Coverage::Whole },
+        forked: member.read(|node| node.forked_children().len()).await?,
+        homes: Vec::new(),
+        rows: Vec::new(),
+    })
+}
+
+/// Begins a save that is not exact. Adds the sets and cordons to `outline`, and returns the sorted ids of the children. The
+/// flag is `true` if the child has stored state.
+pub(super) async fn list_children(
+    member: &Access,
+    outline: &mut ClusterSnapshot,
+    why_inexact: &str,
+) -> Result<Vec<(ChildId, bool)>, SnapshotError> {
+    member.retrying(|| member.check_synced()).await?;
+    let before = read_marker(member).await?;
+    let (sets, mut listed, names) = member
+        .read(|node| (node.set_records(), node.recorded_children(), node.cordoned_names()))
+        .await?;
+    listed.sort_unstable();
+
+    // Rows have no inexact save. This check follows the listing, because the first row can appear meanwhile.
+    if !member.stored_homes().await?.is_empty() {
+        let reason = format!("a save with sharded entities must be exact, but {why_inexact}");
+        return Err(unavailable(&reason).into());
     }
 
-    pub(super) fn set_origin(&self, snapshot: &mut ClusterSnapshot, why_inexact: Option<String>) {
-        let is_partial = snapshot.coverage == Coverage::DuringRestore;
-        let why_inexact = is_partial.then(|| DURING_RESTORE.to_owned()).or(why_inexact);
-
-        let scope = self.inner.scope.as_ref().map(|it| it.as_str().to_owned());
-        snapshot.origin = Some(Origin { scope, why_inexact });
+    let after = read_marker(member).await?;
+    if after != before || after.is_some_and(|it| it.value.is_some()) {
+        outline.coverage = Coverage::DuringRestore;
     }
 
-    /// Returns a snapshot that has only the alarms and the number of running children.
-    #[expect(
-        clippy::redundant_closure_for_method_calls,
-        reason = "a path is not generic over the lifetime"
-    )]
-    pub(super) async fn new_outline(&self) -> Result<ClusterSnapshot, SnapshotError> {
-        self.retrying(|| self.check_synced()).await?;
-        self.retrying(|| self.record_loss()).await?;
-        let is_rolled_back = self.read(|node| node.has_rolled_back_entity()).await?;
+    let keys: Vec<_> = names.iter().map(cordon_key).collect();
+    let records = if keys.is_empty() {
+        Vec::new()
+    } else {
+        member.retrying(|| member.get_records(keys.clone())).await?
+    };
+    outline.cordons =
+        names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
+    outline.sets = sets;
+    Ok(listed)
+}
 
-        Ok(ClusterSnapshot {
-            epoch: None,
-            running: self.read(|node| node.count_held()).await?,
-            cordons: Vec::new(),
-            children: Vec::new(),
-            sets: Vec::new(),
-            alarms: self.read(|node| node.alarm_records()).await?,
-            origin: None,
-            coverage: if is_rolled_back { Coverage::DuringRestore } else { Coverage::Whole },
-            forked: self.read(|node| node.forked_children().len()).await?,
-            homes: Vec::new(),
-            rows: Vec::new(),
-        })
+/// Adds the current alarms. A save does this before and after it reads the states, so that no saved state lacks the
+/// alarm that belongs to it.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub(super) async fn add_alarms(
+    member: &Access,
+    snapshot: &mut ClusterSnapshot,
+) -> Result<(), SnapshotError> {
+    snapshot.alarms.extend(member.read(|node| node.alarm_records()).await?);
+    Ok(())
+}
+
+pub(super) async fn read_epoch(member: &Access) -> Result<Option<TokenEpoch>, AccessError> {
+    if member.retrying(|| member.check_synced()).await?.claims != Guarantee::None {
+        return member.retrying(|| member.token_epoch(0)).await;
     }
-
-    /// Begins a save that is not exact. Adds the sets and cordons to `outline`, and returns the sorted ids of the children. The
-    /// flag is `true` if the child has stored state.
-    pub(super) async fn list_children(
-        &self,
-        outline: &mut ClusterSnapshot,
-        why_inexact: &str,
-    ) -> Result<Vec<(ChildId, bool)>, SnapshotError> {
-        self.retrying(|| self.check_synced()).await?;
-        let before = self.read_marker().await?;
-        let (sets, mut listed, names) = self
-            .read(|node| (node.set_records(), node.recorded_children(), node.cordoned_names()))
-            .await?;
-        listed.sort_unstable();
-
-        // Rows have no inexact save. This check follows the listing, because the first row can appear meanwhile.
-        if !self.stored_homes().await?.is_empty() {
-            let reason = format!("a save with sharded entities must be exact, but {why_inexact}");
-            return Err(unavailable(&reason).into());
-        }
-
-        let after = self.read_marker().await?;
-        if after != before || after.is_some_and(|it| it.value.is_some()) {
-            outline.coverage = Coverage::DuringRestore;
-        }
-
-        let keys: Vec<_> = names.iter().map(cordon_key).collect();
-        let records = if keys.is_empty() {
-            Vec::new()
-        } else {
-            self.retrying(|| self.get_records(keys.clone())).await?
-        };
-        outline.cordons =
-            names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        outline.sets = sets;
-        Ok(listed)
-    }
-
-    /// Adds the current alarms. A save does this before and after it reads the states, so that no saved state lacks the
-    /// alarm that belongs to it.
-    #[expect(
-        clippy::redundant_closure_for_method_calls,
-        reason = "a path is not generic over the lifetime"
-    )]
-    pub(super) async fn add_alarms(
-        &self,
-        snapshot: &mut ClusterSnapshot,
-    ) -> Result<(), SnapshotError> {
-        snapshot.alarms.extend(self.read(|node| node.alarm_records()).await?);
-        Ok(())
-    }
-
-    pub(super) async fn read_epoch(&self) -> Result<Option<TokenEpoch>, SnapshotError> {
-        if self.retrying(|| self.check_synced()).await?.claims != Guarantee::None {
-            return self.retrying(|| self.token_epoch(0)).await;
-        }
-        let carried = self.retrying(|| self.get_records(vec![epoch_key()])).await?.pop().flatten();
-        Ok(carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None }))
-    }
+    let carried = member.retrying(|| member.get_records(vec![epoch_key()])).await?.pop().flatten();
+    Ok(carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None }))
 }
 
 impl ClusterSnapshot {

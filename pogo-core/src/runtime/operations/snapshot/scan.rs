@@ -1,6 +1,6 @@
 //! Reads the stored states of one kind in the order of their ids, with one batch of states in memory.
 
-use std::{collections::VecDeque, fmt, sync::Arc};
+use std::{collections::VecDeque, fmt};
 
 use serde_json::value::RawValue;
 
@@ -8,7 +8,13 @@ use super::{STATEFUL_BATCH, SnapshotError};
 use crate::{
     id::{ChildId, Kind},
     node::features::snapshot::{FoundStates, is_runnable},
-    runtime::handle::supervisor::Supervisor,
+    runtime::{
+        handle::{
+            access::{Access, AccessError},
+            supervisor::Supervisor,
+        },
+        operations::rows::states::checkpoint_page,
+    },
 };
 
 /// The number of ids that are listed at once. Each listing compares the ids of all children.
@@ -20,7 +26,7 @@ type ScannedChild = (ChildId, Option<Box<RawValue>>);
 /// A scan in progress, on which `pogo-entity` builds its typed one. It wakes no child.
 #[doc(hidden)]
 pub struct StateScan {
-    supervisor: Supervisor<()>,
+    member: Access,
     kind: String,
     prefix: String,
     /// The listed children whose states have not been read.
@@ -34,7 +40,7 @@ impl StateScan {
     /// Prepares a scan of the children of `kind` whose ids begin with `prefix`.
     pub fn new<B>(member: &Supervisor<B>, kind: &str, prefix: String) -> Self {
         Self {
-            supervisor: Supervisor::new(Arc::clone(&member.inner)),
+            member: member.access(),
             kind: kind.to_owned(),
             prefix,
             unread: VecDeque::new(),
@@ -58,14 +64,14 @@ impl StateScan {
             }
 
             // A member that is still joining would list too few children, and know no shards.
-            let mut sharded = self.supervisor.sharded_kinds().await?.into_iter();
+            let mut sharded = self.member.sharded_kinds().await?.into_iter();
             if let Some(kind) = sharded.find(|it| it.as_str() == self.kind) {
                 return self.next_rows(kind).await.map(Some);
             }
 
             // A sharded kind has no children, and its shards may not have reached this member.
-            if self.supervisor.children_page(&self.prefix, None, 1).await?.is_empty() {
-                let homes = self.supervisor.stored_homes().await?;
+            if self.member.handle().children_page(&self.prefix, None, 1).await?.is_empty() {
+                let homes = self.member.stored_homes().await?;
                 if let Some(home) = homes.into_iter().find(|it| it.kind.as_str() == self.kind) {
                     return self.next_rows(home.kind).await.map(Some);
                 }
@@ -73,11 +79,11 @@ impl StateScan {
             self.list_page().await?;
         }
         let ids: Vec<_> = self.unread.iter().take(STATEFUL_BATCH).cloned().collect();
-        let read = || self.supervisor.read_latest_states(&ids);
-        let mut children = self.supervisor.retrying(read).await?;
+        let read = || read_latest_states(&self.member, &ids);
+        let mut children = self.member.retrying(read).await?;
         if children.iter().any(|(_, state)| state.is_none()) {
             // A child that was stopped and created again during the read looks as if it had lost its state.
-            children = self.supervisor.retrying(read).await?;
+            children = self.member.retrying(read).await?;
         }
         self.unread.drain(..ids.len());
         Ok(Some(children))
@@ -85,14 +91,15 @@ impl StateScan {
 
     async fn next_rows(&mut self, kind: Kind) -> Result<Vec<ScannedChild>, SnapshotError> {
         let (prefix, after) = (self.prefix.clone(), self.after.clone());
-        let (last, page) = self.supervisor.checkpoint_page(kind, prefix, after).await?;
+        let (last, page) = checkpoint_page(&self.member, kind, prefix, after).await?;
         self.is_last_page = last.is_none();
         self.after = last;
         Ok(page)
     }
 
     async fn list_page(&mut self) -> Result<(), SnapshotError> {
-        let page = self.supervisor.children_page(&self.prefix, self.after.as_ref(), PAGE).await?;
+        let page =
+            self.member.handle().children_page(&self.prefix, self.after.as_ref(), PAGE).await?;
         self.is_last_page = page.len() < PAGE;
         self.after = page.last().map(|it| it.id.clone());
         let of_kind = page.into_iter().filter(|it| it.kind.as_str() == self.kind);
@@ -101,32 +108,30 @@ impl StateScan {
     }
 }
 
-impl<B> Supervisor<B> {
-    async fn read_latest_states(
-        &self,
-        ids: &[ChildId],
-    ) -> Result<Vec<ScannedChild>, SnapshotError> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.check_synced().await?;
-        let listed = ids.to_vec();
-        let queries =
-            self.read(move |node| listed.iter().map(|id| node.state_query(id)).collect::<Vec<_>>());
-        let queries = queries.await?;
-        let records = self.get_children(ids).await?;
-        let mut children = Vec::new();
-        for ((id, query), stored) in ids.iter().zip(queries).zip(records) {
-            let Some(query) = query else { continue };
-            match stored.spec {
-                // The child has ended, and this member has yet to learn that.
-                Some(spec) if !is_runnable(&spec) => {}
-                None if stored.state.is_none() => children.push((id.clone(), None)),
-                Some(_) | None => children.extend(latest_state(&query.found(vec![stored.state]))),
-            }
-        }
-        Ok(children)
+async fn read_latest_states(
+    member: &Access,
+    ids: &[ChildId],
+) -> Result<Vec<ScannedChild>, AccessError> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
     }
+    member.check_synced().await?;
+    let listed = ids.to_vec();
+    let queries =
+        member.read(move |node| listed.iter().map(|id| node.state_query(id)).collect::<Vec<_>>());
+    let queries = queries.await?;
+    let records = member.get_children(ids).await?;
+    let mut children = Vec::new();
+    for ((id, query), stored) in ids.iter().zip(queries).zip(records) {
+        let Some(query) = query else { continue };
+        match stored.spec {
+            // The child has ended, and this member has yet to learn that.
+            Some(spec) if !is_runnable(&spec) => {}
+            None if stored.state.is_none() => children.push((id.clone(), None)),
+            Some(_) | None => children.extend(latest_state(&query.found(vec![stored.state]))),
+        }
+    }
+    Ok(children)
 }
 
 /// Returns `None` if the child has never stored a state.

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroU32, sync::Arc};
 
-use super::{SnapshotError, unavailable};
+use super::{SnapshotError, replacement::replace_state};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, MembershipRequest, Put},
@@ -10,7 +10,15 @@ use crate::{
         Feature,
         features::snapshot::{ChildState, FoundStates, Source, StateChoice},
     },
-    runtime::{calls::homes::ShardRoute, error::Stopped, handle::supervisor::Supervisor},
+    runtime::{
+        calls::homes::ShardRoute,
+        error::Stopped,
+        handle::{
+            access::{Access, AccessError, unavailable},
+            supervisor::Supervisor,
+        },
+        operations::rows::states::{choose_row_state, row_state},
+    },
 };
 
 /// How often a choice is planned again if the child writes a checkpoint between the read and the write.
@@ -53,6 +61,15 @@ pub enum ChildStateError {
     },
 }
 
+impl From<AccessError> for ChildStateError {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::Backend(error) => Self::Backend(error),
+            AccessError::Stopped(stopped) => Self::Stopped(stopped),
+        }
+    }
+}
+
 pub(in crate::runtime::operations) fn refused(
     id: &ChildId,
     reason: impl Into<String>,
@@ -70,21 +87,11 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn child_state(&self, id: &ChildId) -> Result<ChildState, ChildStateError> {
-        match self.shard_once_synced(id).await? {
-            Some(shard) => Box::pin(self.row_state(id, &shard)).await,
-            None => Ok(self.read_states(id, None).await?.describe()),
+        let member = &self.access();
+        match shard_once_synced(member, id).await? {
+            Some(shard) => Box::pin(row_state(member, id, &shard)).await,
+            None => Ok(read_states(member, id, None).await?.describe()),
         }
-    }
-
-    /// Returns the shard of `id`, if that is a sharded entity. A member that is joining knows no shards yet.
-    pub(super) async fn shard_once_synced(
-        &self,
-        id: &ChildId,
-    ) -> Result<Option<Arc<ShardRoute>>, ChildStateError> {
-        if self.homes().has_rows() {
-            self.retrying(|| self.check_synced()).await.map_err(convert)?;
-        }
-        Ok(self.homes().shard_of(id))
     }
 
     /// Returns the children that have a retained losing state, sorted by id. It omits sharded entities.
@@ -116,113 +123,108 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         choice: StateChoice,
     ) -> Result<(), ChildStateError> {
-        if let Some(shard) = self.shard_once_synced(id).await? {
-            return Box::pin(self.choose_row_state(id, &shard, choice)).await;
+        let member = &self.access();
+        if let Some(shard) = shard_once_synced(member, id).await? {
+            return Box::pin(choose_row_state(member, id, &shard, choice)).await;
         }
 
         let plan = match choice {
             StateChoice::Fork(name) => {
-                return self.replace_state(id, &Source::Fork(name)).await.map(drop);
+                return replace_state(member, id, &Source::Fork(name)).await.map(drop);
             }
             StateChoice::Current => FoundStates::keep_current,
             StateChoice::Empty => FoundStates::start_empty,
         };
-        self.check_members(id).await?;
+        check_members(member, id).await?;
         for _ in 0..ATTEMPTS {
-            let found = self.read_states(id, None).await?;
+            let found = read_states(member, id, None).await?;
             let puts = plan(&found, self.clock().now().wall).map_err(|it| refused(id, it))?;
-            if self.put_in_order(puts, None).await? {
+            if put_in_order(member, puts, None).await? {
                 return Ok(());
             }
         }
         Err(refused(id, "the child keeps writing checkpoints; pause it and try again"))
     }
-
-    /// Checks that every live member respects an operator's choice.
-    pub(super) async fn check_members(&self, id: &ChildId) -> Result<(), ChildStateError> {
-        let members = self.members().await?;
-        let Some(old) = members.iter().find(|it| !it.supports(Feature::StateHistory)) else {
-            return Ok(());
-        };
-        let name = &old.id.name;
-        Err(refused(
-            id,
-            format!(
-                "the member {name} is still joining, or runs 0.2.0 or earlier and must be upgraded"
-            ),
-        ))
-    }
-
-    /// Writes one record at a time, so that no state is overwritten or deleted before it is stored elsewhere. Returns `false`
-    /// as soon as a conditional write fails.
-    pub(super) async fn put_in_order(
-        &self,
-        puts: Vec<Put>,
-        quorum: Option<NonZeroU32>,
-    ) -> Result<bool, ChildStateError> {
-        for put in puts {
-            let is_conditional = put.expect != Expect::Newer;
-            let put = [put];
-            let stale =
-                self.retrying(|| self.put_records_to(quorum, &put)).await.map_err(convert)?;
-            if is_conditional && !stale.is_empty() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// Lets restored children continue from their saved checkpoints, even if members know that newer ones were lost.
-    pub(super) async fn accept_rollbacks(
-        &self,
-        ids: Vec<ChildId>,
-        quorum: Option<NonZeroU32>,
-    ) -> Result<(), SnapshotError> {
-        let queries = self.read(move |node| {
-            ids.iter().filter_map(|id| node.rollback_query(id)).collect::<Vec<_>>()
-        });
-        for query in queries.await? {
-            let records = self.retrying(|| self.get_records(query.keys())).await?;
-            let put = query.found(records).accept_rollback();
-            self.retrying(|| self.put_records_to(quorum, put.as_slice())).await?;
-        }
-        Ok(())
-    }
-
-    /// Reads a child's states from every live member or from the store. If there is a `quorum`, the read includes one.
-    pub(super) async fn read_states(
-        &self,
-        id: &ChildId,
-        quorum: Option<NonZeroU32>,
-    ) -> Result<FoundStates, ChildStateError> {
-        self.retrying(|| self.check_synced()).await.map_err(convert)?;
-        if let Some(reason) = self.why_not_in_view(id).await? {
-            return Err(ChildStateError::Backend(unavailable(&reason)));
-        }
-        let child = id.clone();
-        let query = self.read(move |node| node.state_query(&child)).await?;
-        let query = query.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })?;
-        if let Some(size) = quorum {
-            // This brings the records to the local replica, which the next read includes.
-            let read = || self.read_records(MembershipRequest::GetFromQuorum(query.keys(), size));
-            self.retrying(read).await.map_err(convert)?;
-        }
-        let records = self.retrying(|| self.get_records(query.keys())).await.map_err(convert)?;
-        Ok(query.found(records))
-    }
 }
 
-pub(in crate::runtime::operations) fn convert(error: SnapshotError) -> ChildStateError {
-    match error {
-        SnapshotError::Backend(error) => ChildStateError::Backend(error),
-        SnapshotError::Stopped(stopped) => stopped.into(),
-        SnapshotError::File { reason } | SnapshotError::NoQuorum { reason } => {
-            ChildStateError::Backend(unavailable(&reason))
-        }
-        SnapshotError::OtherSnapshot { .. } => {
-            ChildStateError::Backend(unavailable(&error.to_string()))
-        }
-        SnapshotError::CannotRun { id, reason, .. }
-        | SnapshotError::NotOverwritten { id, reason } => ChildStateError::Refused { id, reason },
+/// Returns the shard of `id`, if that is a sharded entity. A member that is joining knows no shards yet.
+pub(super) async fn shard_once_synced(
+    member: &Access,
+    id: &ChildId,
+) -> Result<Option<Arc<ShardRoute>>, ChildStateError> {
+    if member.homes().has_rows() {
+        member.retrying(|| member.check_synced()).await?;
     }
+    Ok(member.homes().shard_of(id))
+}
+
+/// Checks that every live member respects an operator's choice.
+pub(super) async fn check_members(member: &Access, id: &ChildId) -> Result<(), ChildStateError> {
+    let members = member.handle().members().await?;
+    let Some(old) = members.iter().find(|it| !it.supports(Feature::StateHistory)) else {
+        return Ok(());
+    };
+    let name = &old.id.name;
+    Err(refused(
+        id,
+        format!(
+            "the member {name} is still joining, or runs 0.2.0 or earlier and must be upgraded"
+        ),
+    ))
+}
+
+/// Writes one record at a time, so that no state is overwritten or deleted before it is stored elsewhere. Returns `false`
+/// as soon as a conditional write fails.
+pub(super) async fn put_in_order(
+    member: &Access,
+    puts: Vec<Put>,
+    quorum: Option<NonZeroU32>,
+) -> Result<bool, ChildStateError> {
+    for put in puts {
+        let is_conditional = put.expect != Expect::Newer;
+        let put = [put];
+        let stale = member.retrying(|| member.put_records_to(quorum, &put)).await?;
+        if is_conditional && !stale.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Lets restored children continue from their saved checkpoints, even if members know that newer ones were lost.
+pub(super) async fn accept_rollbacks(
+    member: &Access,
+    ids: Vec<ChildId>,
+    quorum: Option<NonZeroU32>,
+) -> Result<(), SnapshotError> {
+    let queries = member
+        .read(move |node| ids.iter().filter_map(|id| node.rollback_query(id)).collect::<Vec<_>>());
+    for query in queries.await? {
+        let records = member.retrying(|| member.get_records(query.keys())).await?;
+        let put = query.found(records).accept_rollback();
+        member.retrying(|| member.put_records_to(quorum, put.as_slice())).await?;
+    }
+    Ok(())
+}
+
+/// Reads a child's states from every live member or from the store. If there is a `quorum`, the read includes one.
+pub(super) async fn read_states(
+    member: &Access,
+    id: &ChildId,
+    quorum: Option<NonZeroU32>,
+) -> Result<FoundStates, ChildStateError> {
+    member.retrying(|| member.check_synced()).await?;
+    if let Some(reason) = member.handle().why_not_in_view(id).await? {
+        return Err(ChildStateError::Backend(unavailable(&reason)));
+    }
+    let child = id.clone();
+    let query = member.read(move |node| node.state_query(&child)).await?;
+    let query = query.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })?;
+    if let Some(size) = quorum {
+        // This brings the records to the local replica, which the next read includes.
+        let read = || member.read_records(MembershipRequest::GetFromQuorum(query.keys(), size));
+        member.retrying(read).await?;
+    }
+    let records = member.retrying(|| member.get_records(query.keys())).await?;
+    Ok(query.found(records))
 }

@@ -7,17 +7,25 @@ use std::{collections::VecDeque, fmt};
 
 use bytes::Bytes;
 
-use super::{BATCH, SnapshotError, batches, codec::Encoder, dump::Dump, unavailable};
+use super::{
+    BATCH, SnapshotError, batches,
+    codec::Encoder,
+    dump::Dump,
+    save::{add_alarms, list_children, new_outline, read_epoch, set_origin},
+};
 use crate::{
     id::ChildId,
     node::features::snapshot::{ClusterSnapshot, SavedChild, Stored, is_runnable},
     record::Record,
-    runtime::handle::supervisor::Supervisor,
+    runtime::handle::{
+        access::{Access, unavailable},
+        supervisor::Supervisor,
+    },
 };
 
 /// A snapshot that is being saved. See [`Supervisor::stream_snapshot`].
 pub struct SnapshotStream {
-    supervisor: Supervisor<()>,
+    member: Access,
     /// Everything except the children.
     outline: ClusterSnapshot,
     header: Option<Vec<u8>>,
@@ -60,47 +68,54 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stream_snapshot(&self) -> Result<SnapshotStream, SnapshotError> {
-        let supervisor = self.over();
-        let mut outline = self.new_outline().await?;
-        let dump = Dump::read(&supervisor, &mut outline, true).await?;
-        self.add_alarms(&mut outline).await?;
-        outline.epoch = self.read_epoch().await?;
+        let member = &self.access();
+        let mut outline = new_outline(member).await?;
+        let dump = Dump::read(member, &mut outline, true).await?;
+        add_alarms(member, &mut outline).await?;
+        outline.epoch = read_epoch(member).await?;
         let chunks = dump.as_ref().map_or(0, Dump::chunks);
         let (count, children) = match dump {
             Ok(dump) => (dump.count, Children::Dumped(Box::new(dump))),
             Err(reason) => {
-                let listed = self.list_stored_children(&mut outline, &reason).await?;
+                let listed = list_stored_children(member, &mut outline, &reason).await?;
                 let batches = batches(&listed, |it| it.has_state).into_iter().map(Vec::from);
                 (listed.len(), Children::Listed { batches: batches.collect(), reason })
             }
         };
         let (encoder, header) = Encoder::begin(&outline, chunks);
         let (header, count) = (Some(header), Some(count));
-        Ok(SnapshotStream { supervisor, outline, header, count, children, encoder: Some(encoder) })
+        Ok(SnapshotStream {
+            member: member.clone(),
+            outline,
+            header,
+            count,
+            children,
+            encoder: Some(encoder),
+        })
     }
+}
 
-    async fn list_stored_children(
-        &self,
-        outline: &mut ClusterSnapshot,
-        why_inexact: &str,
-    ) -> Result<Vec<ListedChild>, SnapshotError> {
-        let known = self.list_children(outline, why_inexact).await?;
-        let mut listed = Vec::with_capacity(known.len());
-        for batch in known.chunks(BATCH) {
-            let mut keys = Vec::with_capacity(batch.len());
-            for (id, _) in batch {
-                let [_, spec_key] = SavedChild::keys(id);
-                keys.push(spec_key);
-            }
-            let specs = self.retrying(|| self.get_records(keys.clone())).await?;
-            for ((id, has_state), spec) in batch.iter().zip(specs) {
-                let Some(spec) = spec else { continue };
-                let ended = (!is_runnable(&spec)).then_some(spec);
-                listed.push(ListedChild { id: id.clone(), has_state: *has_state, ended });
-            }
+async fn list_stored_children(
+    member: &Access,
+    outline: &mut ClusterSnapshot,
+    why_inexact: &str,
+) -> Result<Vec<ListedChild>, SnapshotError> {
+    let known = list_children(member, outline, why_inexact).await?;
+    let mut listed = Vec::with_capacity(known.len());
+    for batch in known.chunks(BATCH) {
+        let mut keys = Vec::with_capacity(batch.len());
+        for (id, _) in batch {
+            let [_, spec_key] = SavedChild::keys(id);
+            keys.push(spec_key);
         }
-        Ok(listed)
+        let specs = member.retrying(|| member.get_records(keys.clone())).await?;
+        for ((id, has_state), spec) in batch.iter().zip(specs) {
+            let Some(spec) = spec else { continue };
+            let ended = (!is_runnable(&spec)).then_some(spec);
+            listed.push(ListedChild { id: id.clone(), has_state: *has_state, ended });
+        }
     }
+    Ok(listed)
 }
 
 impl SnapshotStream {
@@ -133,7 +148,7 @@ impl SnapshotStream {
             return Ok(Some(part.into()));
         }
 
-        if let Some(batch) = self.children.next_batch(&self.supervisor).await? {
+        if let Some(batch) = self.children.next_batch(&self.member).await? {
             let mut chunk = Vec::new();
             for child in batch {
                 chunk.append(&mut encoder.item(&child));
@@ -144,15 +159,15 @@ impl SnapshotStream {
             Children::Dumped(dump) => dump.obstacle.clone(),
             Children::Listed { reason, .. } => {
                 // The saved states may contain tokens of a later epoch than the one in the head.
-                let epoch = self.supervisor.read_epoch().await?;
+                let epoch = read_epoch(&self.member).await?;
                 if epoch.map(|it| it.number) > self.outline.epoch.map(|it| it.number) {
                     return Err(unavailable("the fencing epoch rose during the save").into());
                 }
-                self.supervisor.add_alarms(&mut self.outline).await?;
+                add_alarms(&self.member, &mut self.outline).await?;
                 Some(reason.clone())
             }
         };
-        self.supervisor.set_origin(&mut self.outline, why_inexact);
+        set_origin(&self.member, &mut self.outline, why_inexact);
         Ok(self.encoder.take().map(|it| it.finish(&self.outline).into()))
     }
 }
@@ -160,13 +175,13 @@ impl SnapshotStream {
 impl Children {
     async fn next_batch(
         &mut self,
-        supervisor: &Supervisor<()>,
+        member: &Access,
     ) -> Result<Option<Vec<SavedChild>>, SnapshotError> {
         match self {
             Self::Dumped(dump) => dump.next_batch().await,
             Self::Listed { batches, .. } => {
                 let Some(batch) = batches.front() else { return Ok(None) };
-                let children = read_batch(supervisor, batch).await?;
+                let children = read_batch(member, batch).await?;
                 batches.pop_front();
                 Ok(Some(children))
             }
@@ -175,11 +190,11 @@ impl Children {
 }
 
 async fn read_batch(
-    supervisor: &Supervisor<()>,
+    member: &Access,
     batch: &[ListedChild],
 ) -> Result<Vec<SavedChild>, SnapshotError> {
     let ids: Vec<_> = batch.iter().map(|it| it.id.clone()).collect();
-    let stored = supervisor.retrying(|| supervisor.get_children(&ids)).await?;
+    let stored = member.retrying(|| member.get_children(&ids)).await?;
     let children = batch.iter().zip(stored).filter_map(|(listed, Stored { state, spec })| {
         let spec = spec.or_else(|| listed.ended.clone());
         SavedChild::new(listed.id.clone(), Stored { state, spec })

@@ -7,7 +7,6 @@ use std::{
 
 use super::{
     BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions, row_targets::RowTargets,
-    unavailable,
 };
 use crate::{
     id::{ChildId, Kind, Scope},
@@ -19,14 +18,14 @@ use crate::{
         },
     },
     record::Record,
-    runtime::handle::supervisor::Supervisor,
+    runtime::handle::access::{Access, unavailable},
     shard,
     spec::{ChildSpec, Exclusivity},
 };
 
 /// The cluster into which a snapshot is restored.
 pub(super) struct Target {
-    pub(super) member: Supervisor<()>,
+    pub(super) member: Access,
     pub(super) capabilities: Capabilities,
     /// The number of voters that each read and write must reach, if the restore needs a quorum.
     pub(super) quorum: Option<NonZeroU32>,
@@ -38,12 +37,12 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) async fn read(
-        member: Supervisor<()>,
+        member: Access,
         children: &[IndexedChild],
     ) -> Result<Self, SnapshotError> {
         let capabilities = member.retrying(|| member.check_synced()).await?;
         let mut kinds = entity_kinds(children);
-        let code = member.inner.kinds.clone();
+        let code = member.kinds().clone();
         let modes = member.read(move |node| {
             kinds.extend(node.entity_kinds());
             let with_mode = |kind: Kind| {
@@ -75,7 +74,7 @@ impl Target {
 
     /// Returns the scope of `snapshot` if it is known to differ from this one.
     pub(super) fn other_scope<'a>(&self, snapshot: &'a ClusterSnapshot) -> Option<&'a str> {
-        let own = self.member.inner.scope.as_ref()?;
+        let own = self.member.scope()?;
         snapshot.scope().filter(|it| *it != own.as_str())
     }
 
@@ -98,7 +97,7 @@ impl Target {
             return Ok(());
         }
 
-        let own = self.member.inner.scope.as_ref().map_or("", Scope::as_str);
+        let own = self.member.scope().map_or("", Scope::as_str);
         let reason = format!(
             "the snapshot is from the scope {saved:?}, and no member of the scope {own:?} runs the kinds of its entities \
              (restore through a member of the scope {saved:?}, or use the other-scope option)"
@@ -123,7 +122,7 @@ impl Target {
                     refusals.push((child.id.clone(), error.to_string()));
                 } else if let Some(mut spec) = child.runnable_spec() {
                     spec.exclusivity = self.mode(&spec, &child.spec, None);
-                    match self.member.check(&spec) {
+                    match self.member.handle().check(&spec) {
                         Ok(()) => specs.push(spec),
                         Err(error) => refusals.push((spec.id, error.to_string())),
                     }
@@ -147,7 +146,7 @@ impl Target {
 
     /// Pauses an entity that exists.
     pub(super) async fn pause(&self, id: &ChildId) -> Result<(), SnapshotError> {
-        let paused = self.member.pause_child(id).await;
+        let paused = self.member.handle().pause_child(id).await;
         paused.map_err(|error| unavailable(&format!("cannot pause an entity: {error}")))?;
         Ok(())
     }
@@ -215,7 +214,7 @@ impl Target {
         saved: Option<Exclusivity>,
         of_kind: Option<Exclusivity>,
     ) -> Option<Exclusivity> {
-        match self.member.inner.kinds.code(&spec.kind).and_then(|it| it.entity_settings()) {
+        match self.member.kinds().code(&spec.kind).and_then(|it| it.entity_settings()) {
             Some(settings) => {
                 let configured = settings.spec(spec.id.clone(), &spec.kind);
                 let mode = configured.map_or(saved, |it| it.exclusivity.or(of_kind));
