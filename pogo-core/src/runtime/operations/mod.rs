@@ -1,6 +1,9 @@
 //! Operations of several steps. They order reads and writes, retry them, and decide when to give up.
 //!
-//! They use a handle, so they can run on any thread. Most run in the caller's task. Two are background tasks of a member:
+//! Only their public entry points are methods of the handle. The steps are functions that take an
+//! [`Access`](super::handle::access::Access).
+//!
+//! They can run on any thread. Most run in the caller's task. Two are background tasks of a member:
 //! [`declared`] runs on the driver thread, and [`mode_changes`] on the children's runtime, because it calls application code.
 
 pub(super) mod apply;
