@@ -28,16 +28,18 @@ pub(super) async fn check(
     let local = read(&commands, move |node| {
         // A full store is degraded, but still serves the read below.
         let isolation = node.isolation().filter(|_| !is_store_full);
-        let doubt = isolation.map(|it| format!("it may exist, but {it}"));
+        let doubt = isolation.map(|cause| format!("it may exist, but {cause}"));
         let is_apart = entity.is_some() && node.has_never_reached_cluster();
         let doubt = doubt.or_else(|| {
             is_apart.then(|| "it may exist, but this member has not reached its seeds".to_owned())
         });
-        let doubt = doubt.or_else(|| declared.iter().find_map(|it| it.wait_of(&child, node)));
+        let doubt = doubt.or_else(|| declared.iter().find_map(|set| set.wait_of(&child, node)));
+
         let quorum =
-            entity.and_then(|it| node.quorum_of(it)).map(|size| Exclusivity::Quorum { size });
+            entity.and_then(|mode| node.quorum_of(mode)).map(|size| Exclusivity::Quorum { size });
         (doubt, node.has_store(), quorum.or_else(|| node.mode_of_unknown_children()))
     });
+
     let [state, spec] = SavedChild::keys(&id);
     let send = |request| ask(&commands, |reply| Command::Backend(request, reply));
     let answer = match local.await? {
@@ -60,6 +62,7 @@ pub(super) async fn check(
             }
         }
     };
+
     let Answer::Got(records) = answer else {
         let error = answer.into_error();
         return Ok(if matches!(error, MembershipError::Unsupported { .. }) {
@@ -68,12 +71,13 @@ pub(super) async fn check(
             Absence::Unknown(format!("{UNCONFIRMED}: {error}"))
         });
     };
+
     let mut records = records.into_iter();
-    let stored = records.next().flatten().map(|it| it.stamp);
+    let stored = records.next().flatten().map(|record| record.stamp);
     let state = records.next().flatten();
     read(&commands, move |node| {
         let is_current = stored <= node.record(&id).map(|(stamp, _)| stamp)
-            && !state.is_some_and(|it| node.is_live_state(&id, &it));
+            && !state.is_some_and(|record| node.is_live_state(&id, &record));
         if is_current && node.child(&id).is_none() { Absence::Confirmed } else { Absence::Arriving }
     })
     .await

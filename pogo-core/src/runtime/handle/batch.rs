@@ -34,6 +34,7 @@ pub(in crate::runtime) async fn start(
             submit_in_chunks(inner, specs, mode).await
         };
     }
+
     let indices = 0..specs.len();
     if all_or_nothing && let Some(reason) = refusals.values().next().map(ToString::to_string) {
         let together = || StartChildError::RefusedTogether { reason: reason.clone() };
@@ -41,9 +42,11 @@ pub(in crate::runtime) async fn start(
             .map(|index| Err(refusals.remove(&index).unwrap_or_else(together)))
             .collect();
     }
+
     let good = specs.into_iter().enumerate().filter(|(index, _)| !refusals.contains_key(index));
     let mut outcomes =
         submit_in_chunks(inner, good.map(|(_, spec)| spec).collect(), mode).await.into_iter();
+
     let outcome = |index| match refusals.remove(&index) {
         Some(refusal) => Err(refusal),
         None => outcomes.next().unwrap_or_else(stopping),
@@ -61,6 +64,7 @@ pub(super) async fn terminate(
         let request = Request::TerminateMany(ids.to_vec());
         parts.push((ids.len(), inner.ask(move |reply| Command::Client(request, reply))));
     }
+
     let mut outcomes = list_for(ids.len());
     for (count, part) in parts {
         outcomes.extend(match part.await {
@@ -91,12 +95,14 @@ async fn submit_in_chunks(inner: &Inner, specs: Vec<ChildSpec>, mode: StartMode)
     if specs.len() <= CHUNK_SIZE {
         return ask(inner, specs, mode, false).await;
     }
+
     let mut outcomes = list_for(specs.len());
     let mut specs = specs.into_iter().peekable();
     let mut parts = Vec::new();
     while specs.peek().is_some() {
         parts.push(ask(inner, specs.by_ref().take(CHUNK_SIZE).collect(), mode, false));
     }
+
     // Collect the replies one at a time, so that each reuses the memory of the previous one.
     for part in parts {
         outcomes.extend(part.await);
@@ -114,6 +120,7 @@ fn ask(
     let count = specs.len();
     let request = Request::Start { specs, mode, all_or_nothing };
     let answer = (count > 0).then(|| inner.ask(move |reply| Command::Client(request, reply)));
+
     async move {
         let Some(answer) = answer else { return Vec::new() };
         match answer.await {

@@ -123,6 +123,7 @@ impl<B> Supervisor<B> {
             let reason = format!("this reference needs a spec of kind {:?}", C::KIND);
             return Err(StartChildError::Args { kind: spec.kind, reason });
         }
+
         self.check(&spec)?;
         let existing = self.child_ref(spec.id.clone());
         Ok(ChildRef { spec: Some(Arc::new(spec)), ..existing })

@@ -31,7 +31,8 @@ impl Directory for DriverDirectory {
         child: &ChildId,
     ) -> BoxFuture<'static, Result<fifo_watch::Receiver<Option<ChildInfo>>, Stopped>> {
         let child = child.clone();
-        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Watch(child, reply)));
+        let command = |reply| Command::Watch(child, reply);
+        let response = self.0.upgrade().map(|commands| ask(&commands, command));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 
@@ -43,12 +44,13 @@ impl Directory for DriverDirectory {
             (Some(spec), Some(entity)) => Command::WakeEntity(spec, entity, reply),
             (spec, _) => Command::Client(Request::Activate { id, spec }, reply),
         };
-        let response = self.0.upgrade().map(|it| ask(&it, command));
+        let response = self.0.upgrade().map(|commands| ask(&commands, command));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 
     fn absence(&self, target: Target<'_>) -> BoxFuture<'static, Result<Absence, Stopped>> {
-        let check = |it| absence::check(it, self.1.clone(), target.id.clone(), target.entity);
+        let check =
+            |commands| absence::check(commands, self.1.clone(), target.id.clone(), target.entity);
         let check = self.0.upgrade().map(check);
         Box::pin(async { check.ok_or(Stopped)?.await })
     }
@@ -68,7 +70,8 @@ impl Directory for DriverDirectory {
         member: &MemberName,
     ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>> {
         let member = member.clone();
-        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Connect(member, reply)));
+        let command = |reply| Command::Connect(member, reply);
+        let response = self.0.upgrade().map(|commands| ask(&commands, command));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 }
@@ -84,7 +87,7 @@ impl DriverDirectory {
                 let _sent = reply.send(condition(node));
             }))
         };
-        let response = self.0.upgrade().map(|it| ask(&it, read));
+        let response = self.0.upgrade().map(|commands| ask(&commands, read));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 }
@@ -93,5 +96,7 @@ impl DriverDirectory {
 pub(in crate::runtime) fn unsharded_member(node: Inspect<'_>, kind: &str) -> Option<MemberName> {
     let shards = shard_kind(kind).ok()?;
     let mut members = node.members().into_iter();
-    members.find(|it| it.kinds.contains(kind) && !it.kinds.contains(&shards)).map(|it| it.id.name)
+    members
+        .find(|member| member.kinds.contains(kind) && !member.kinds.contains(&shards))
+        .map(|member| member.id.name)
 }

@@ -44,12 +44,14 @@ fn eligible(node: Inspect<'_>, spec: &ChildSpec) -> Result<Vec<MemberName>, Pend
     if node.child(&spec.id).is_some_and(|child| needs_no_start(node, child, spec)) {
         return Ok(members);
     }
+
     for (name, exclusion) in node.exclusions(spec) {
         // A joining member is about to be eligible.
         if !matches!(exclusion, None | Some(Exclusion::Joining)) {
-            members.retain(|it| *it != name);
+            members.retain(|member| *member != name);
         }
     }
+
     if members.is_empty() { Err(PendingReason::NoMemberAvailable) } else { Ok(members) }
 }
 

@@ -52,6 +52,7 @@ impl SharedFacts {
         self.joined.get_or_init(|| (me.boot, backend.clone()));
         let common = node.common_features().map(Feature::bit).sum();
         self.features.store(common, Ordering::Relaxed);
+
         if self.has_logged_forks.get().is_none()
             && let Some(notice) = node.fork_notice()
         {
@@ -94,8 +95,8 @@ impl<B> Supervisor<B> {
     /// the default grace period. Returns zero before the first join.
     #[doc(hidden)]
     pub fn failover_time(&self) -> Duration {
-        let of = |it: &Capabilities| {
-            it.preset_detection() * 2 + grace(Shutdown::default()) + it.view_settle
+        let of = |backend: &Capabilities| {
+            backend.preset_detection() * 2 + grace(Shutdown::default()) + backend.view_settle
         };
         self.inner.facts.backend().map(of).unwrap_or_default()
     }
@@ -104,7 +105,8 @@ impl<B> Supervisor<B> {
     #[doc(hidden)]
     #[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
     pub fn now(&self) -> SystemTime {
-        self.inner.clock.as_ref().map_or_else(SystemTime::now, |it| system_time(it.0.now().wall))
+        let manual_clock = self.inner.clock.as_ref();
+        manual_clock.map_or_else(SystemTime::now, |clock| system_time(clock.0.now().wall))
     }
 
     /// Returns a timer on the clock that calls use for their timeouts.

@@ -123,7 +123,7 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn specs(&self) -> Result<Vec<Arc<ChildSpec>>, Stopped> {
         let mut specs = self.read(|node| node.specs()).await?;
-        specs.retain(|it| !shard::is_shard(it));
+        specs.retain(|spec| !shard::is_shard(spec));
         Ok(specs)
     }
 
@@ -220,6 +220,7 @@ impl<B> Supervisor<B> {
             }
             Ok(None)
         };
+
         tokio::select! {
             biased;
             reason = confirm => reason,
@@ -228,7 +229,7 @@ impl<B> Supervisor<B> {
     }
 
     fn why_a_row_is_unlisted(&self, id: &ChildId) -> Option<String> {
-        let shard = self.inner.router.local_runs.homes.shard_of(id)?;
+        let shard = self.homes().shard_of(id)?;
         Some(format!("its kind is sharded, so only its shard {:?} is a child", shard.id))
     }
 
@@ -252,6 +253,7 @@ impl<B> Supervisor<B> {
             }
             None
         };
+
         let over = self.inner.ask(|reply| Command::Sleep(within, reply));
         tokio::select! {
             biased;

@@ -31,6 +31,7 @@ impl<B> Supervisor<B> {
         let mut metrics = self.inner.ask(Command::Metrics).await?;
         metrics.schedules = self.inner.facts.schedules.totals();
         metrics.entities = self.inner.facts.meters.totals(Instant::now());
+
         // Prometheus misses the first increase of a series that does not begin at zero.
         for (kind, handlers) in self.inner.kinds.metric_labels() {
             metrics.entities.entry(kind).or_insert_with(|| KindTotals::new(handlers.into_iter()));
@@ -83,7 +84,7 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn disagreements(&self) -> Result<Vec<Disagreement>, Stopped> {
         let sets = self.inner.declared.clone();
-        self.read(move |node| sets.iter().filter_map(|it| it.disagreement(node)).collect()).await
+        self.read(move |node| sets.iter().filter_map(|set| set.disagreement(node)).collect()).await
     }
 
     /// Returns the kinds of entities that have not completed a change of mode, such as the one that `quorum=N` in the URL begins.

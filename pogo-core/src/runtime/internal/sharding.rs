@@ -54,8 +54,12 @@ pub const fn expecting_shards<C>(mut entity: ChildRef<C>, is_sharded: bool) -> C
 /// # Errors
 /// Fails if the spec has a setting that its shard would ignore.
 pub fn check_spec(settings: EntitySettings, spec: &ChildSpec) -> Result<(), StartChildError> {
-    let checked = settings.shard_template(&spec.kind).and_then(|it| check_entity(spec, &it));
-    checked.map_err(|it| StartChildError::Args { kind: spec.kind.clone(), reason: it.to_owned() })
+    let checked =
+        settings.shard_template(&spec.kind).and_then(|template| check_entity(spec, &template));
+    checked.map_err(|reason| StartChildError::Args {
+        kind: spec.kind.clone(),
+        reason: reason.to_owned(),
+    })
 }
 
 /// Sends a relay's request to the entity `spec`, in either home.
@@ -109,7 +113,7 @@ pub fn report_watch<S>(entity: &ChildContext<S>) {
 
 /// Returns the child that decides where `id` runs: its shard, or else `id` itself.
 pub fn placed_child<B>(member: &Supervisor<B>, id: &ChildId) -> ChildId {
-    member.homes().shard_of(id).map_or_else(|| id.clone(), |it| it.id.clone())
+    member.homes().shard_of(id).map_or_else(|| id.clone(), |shard| shard.id.clone())
 }
 
 /// Returns whether `member` has a run of the entity.

@@ -35,11 +35,13 @@ pub(in crate::runtime) async fn maintain(
     let mut progress = Progress::default();
     let mut backoff = Backoff::new(WAITING_INTERVAL, Duration::from_secs(30));
     let mut warn_at = None;
+
     loop {
         let set = Arc::clone(&declared);
         let Ok(agreement) = supervisor.read(move |node| set.agreement(node)).await else {
             return;
         };
+
         let mut delay = WAITING_INTERVAL;
         if let Some(agreement) = agreement {
             warn_if_lasting(&declared, &supervisor, &agreement, &mut warn_at).await;
@@ -58,6 +60,7 @@ pub(in crate::runtime) async fn maintain(
                 None => {}
             }
         }
+
         sleep(delay).await;
     }
 }
@@ -73,6 +76,7 @@ async fn apply_list(declared: &DeclaredSet, supervisor: &Supervisor<()>, revisio
     let set = Some(declared.name.clone());
     let revision = Some(revision);
     let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
+
     match apply::run(supervisor.access(), Caller::Declaration, declared.specs.clone(), &options)
         .await
     {
@@ -99,7 +103,7 @@ async fn warn_if_lasting(
     } else if warn_at.is_none() {
         let set = Arc::clone(declared);
         let lacks_child =
-            supervisor.read(move |node| set.specs.iter().any(|it| node.spec(&it.id).is_none()));
+            supervisor.read(move |node| set.specs.iter().any(|spec| node.spec(&spec.id).is_none()));
         let delay = if lacks_child.await == Ok(true) { LASTING_WITHOUT_CHILD } else { LASTING };
         *warn_at = Some(now + delay);
     } else if *warn_at <= Some(now) {

@@ -47,14 +47,18 @@ pub(in crate::runtime) async fn maintain(supervisor: Supervisor<()>) -> Result<(
     while member.read(move |node| node.names_modes()).await? != Some(false) {
         let (is_ready, changes) =
             member.read(|node| (node.is_ready(), node.mode_changes())).await?;
-        let all_wait = !changes.is_empty() && changes.iter().all(|it| it.waits_for.is_some());
-        for change in changes.into_iter().filter(|it| it.waits_for.is_none()) {
-            let error = change_kind(member, Arc::new(change)).await.err().map(|it| it.to_string());
+        let all_wait =
+            !changes.is_empty() && changes.iter().all(|change| change.waits_for.is_some());
+
+        for change in changes.into_iter().filter(|change| change.waits_for.is_none()) {
+            let error =
+                change_kind(member, Arc::new(change)).await.err().map(|error| error.to_string());
             if error.is_some() && error != last_error {
                 tracing::warn!(target: LOG, error, "cannot change the mode of entities; retrying");
             }
             last_error = error;
         }
+
         // A pass misses the entities that are moving, so the next one follows soon. Passes back off, because each scans all children.
         interval =
             if all_wait || !is_ready { WAIT_INTERVAL } else { CHECK_INTERVAL.min(interval * 2) };
@@ -67,13 +71,15 @@ async fn change_kind(member: &Access, change: Arc<ModeChange>) -> Result<(), Fai
     let kind = &change.kind;
     let query = Arc::clone(&change);
     let ids = member.read(move |node| node.entities_to_change(&query)).await?;
+
     if change.subject == Subject::Singletons {
         for batch in ids.chunks(BATCH) {
             change_batch(member, &change, batch.into(), Exclusivity::Singleton).await?;
         }
         return Ok(());
     }
-    let Some(settings) = member.kinds().code(kind).and_then(|it| it.entity_settings()) else {
+
+    let Some(settings) = member.kinds().code(kind).and_then(|code| code.entity_settings()) else {
         return Ok(());
     };
     let named = settings.mode(kind).exclusivity;
@@ -81,7 +87,7 @@ async fn change_kind(member: &Access, change: Arc<ModeChange>) -> Result<(), Fai
     let setting = if is_singleton { Exclusivity::Singleton } else { change.mode };
     for batch in ids.chunks(BATCH) {
         let differs = |id: &&ChildId| {
-            settings.spec((*id).clone(), kind).and_then(|it| it.exclusivity) != named
+            settings.spec((*id).clone(), kind).and_then(|spec| spec.exclusivity) != named
         };
         if let Some((entity, varies)) = batch.iter().find(differs).zip(signal(kind, VARIES)) {
             tracing::warn!(
@@ -104,7 +110,8 @@ async fn change_batch(
     setting: Exclusivity,
 ) -> Result<(), Failure> {
     // The change is not complete until the last copy below, although the specs have the new mode before that.
-    let _in_progress = signal(&change.kind, ids.len() as u64).map(|it| member.handle().raise(it));
+    let _in_progress =
+        signal(&change.kind, ids.len() as u64).map(|signal| member.handle().raise(signal));
     copy_to_voters(member, &ids).await?;
 
     let query = Arc::clone(change);
@@ -135,9 +142,10 @@ async fn write_specs(
     setting: Exclusivity,
     mode: Exclusivity,
 ) -> Result<(), Failure> {
-    let outdated =
-        specs.iter().filter(|(it, is_on_demand)| *is_on_demand && it.exclusivity != Some(setting));
-    let replaced = outdated.map(|(it, _)| ChildSpec::clone(it).exclusivity(setting)).collect();
+    let outdated = specs
+        .iter()
+        .filter(|(spec, is_on_demand)| *is_on_demand && spec.exclusivity != Some(setting));
+    let replaced = outdated.map(|(spec, _)| ChildSpec::clone(spec).exclusivity(setting)).collect();
     for result in member.start_each(replaced, StartMode::Replace).await {
         if !matches!(result, Err(StartChildError::NotFound { .. })) {
             result?;
@@ -163,14 +171,17 @@ async fn copy_to_voters(member: &Access, ids: &[ChildId]) -> Result<(), Failure>
     let Some(voters) = member.read(move |node| node.replicating_voters()).await? else {
         return Ok(());
     };
+
     let keys: Vec<_> = ids.iter().flat_map(SavedChild::keys).collect();
     let answer = member.ask_backend(MembershipRequest::Get(keys.clone())).await?;
     let Answer::Got(records) = answer else { return Err(answer.into_error().into()) };
+
     let puts = keys.into_iter().zip(records);
     let puts =
         puts.filter_map(|(key, record)| Some(Put { key, record: record?, expect: Expect::Newer }));
     let answer = member.ask_backend(MembershipRequest::PutToQuorum(puts.collect(), voters)).await?;
     let Answer::Put(outcomes) = answer else { return Err(answer.into_error().into()) };
+
     if outcomes.contains(&PutOutcome::Ambiguous) {
         Err("a voter's disk cannot store the states".into())
     } else {

@@ -164,7 +164,7 @@ impl Poller {
 
             let was_yielding = is_yielding;
             is_yielding = matches!(outcome, Err(PollError::FixedList(_)));
-            let mut problem = outcome.err().map(|it| it.to_string());
+            let mut problem = outcome.err().map(|error| error.to_string());
             if let Some(reason) = problem.take_if(|_| is_yielding).filter(|_| !was_yielding) {
                 tracing::info!(target: LOG, set = %Escaped(&set), "{}", Escaped(reason));
             }
@@ -208,8 +208,9 @@ impl Poller {
             return Err(PollError::FixedList(declarer));
         }
 
-        let mut ours = Manifest::new(stored.as_ref().map_or(0, |it| it.revision), &specs, &keep);
-        if !stored.is_some_and(|it| it.is_same_list(&ours)) {
+        let mut ours =
+            Manifest::new(stored.as_ref().map_or(0, |manifest| manifest.revision), &specs, &keep);
+        if !stored.is_some_and(|manifest| manifest.is_same_list(&ours)) {
             ours.revision = ours.revision.saturating_add(1);
         }
         let options = ApplyOptions {
@@ -262,7 +263,7 @@ impl Poller {
     fn list_of(&self, rows: Vec<Row>, member: &Supervisor<()>) -> List {
         let mut by_key = BTreeMap::new();
         for Row { key, args, cost } in rows {
-            let args = args.map_err(|it| it.to_string());
+            let args = args.map_err(|error| error.to_string());
             let (first, _) = by_key.entry(key).or_insert_with(|| (args.clone(), cost));
             if *first != args {
                 *first = Err("a different row has the same key".to_owned());
@@ -271,7 +272,8 @@ impl Poller {
 
         let mut list = List::default();
         for (key, (args, cost)) in by_key {
-            let id = ChildId::new(format!("{}/{key}", self.kind)).map_err(|it| it.to_string());
+            let id =
+                ChildId::new(format!("{}/{key}", self.kind)).map_err(|error| error.to_string());
             match id.clone().and_then(|id| self.spec_of(id, args?, cost, member)) {
                 Ok(spec) => list.specs.push(spec),
                 Err(reason) => {
@@ -297,7 +299,7 @@ impl Poller {
             spec = spec.cost(cost);
         }
 
-        member.check(&spec).map_err(|it| it.to_string())?;
+        member.check(&spec).map_err(|error| error.to_string())?;
         Ok(spec)
     }
 
@@ -319,10 +321,10 @@ impl Poller {
 fn is_in_effect(node: Inspect<'_>, specs: Vec<ChildSpec>, options: ApplyOptions) -> bool {
     let ApplyOptions { set, revision, keep, .. } = options;
     let list = Declaration { set, revision, is_copy: false };
-    let listed = specs.iter().map(|it| it.id.clone()).chain(keep).collect();
+    let listed = specs.iter().map(|spec| spec.id.clone()).chain(keep).collect();
 
     node.plan_removals(&listed, &list).is_empty()
-        && node.plan_list(specs, &list).iter().all(|it| matches!(it.action, Ok(Action::Keep)))
+        && node.plan_list(specs, &list).iter().all(|step| matches!(step.action, Ok(Action::Keep)))
 }
 
 fn warn_of_empty_list(set: &SetName, stopped: usize) {

@@ -47,7 +47,7 @@ pub(in crate::runtime) async fn admit(
 
     let homes = if kinds.sharded().next().is_some() {
         record_homes(member).await?
-    } else if kinds.names().any(|it| kinds.is_unsharded_entity(it))
+    } else if kinds.names().any(|kind| kinds.is_unsharded_entity(kind))
         // After an error, the member starts anyway. Its calls follow the shards.
         && let Ok(RowResponse::Homes(homes)) = member.ask_rows(RowRequest::Homes(Vec::new())).await
     {
@@ -61,8 +61,8 @@ pub(in crate::runtime) async fn admit(
 
 fn check_unsharded_kinds(member: &Access, homes: &[Home]) -> Result<(), StartError> {
     let reason = "the store has its entities as rows: add `sharded` to its attribute";
-    let unsharded = homes.iter().find(|it| member.kinds().is_unsharded_entity(&it.kind));
-    unsharded.map_or(Ok(()), |it| Err(refusal(&it.kind, &reason)))
+    let unsharded = homes.iter().find(|home| member.kinds().is_unsharded_entity(&home.kind));
+    unsharded.map_or(Ok(()), |home| Err(refusal(&home.kind, &reason)))
 }
 
 fn refusal(kind: &Kind, reason: &impl ToString) -> StartError {
@@ -84,13 +84,15 @@ pub(super) fn own_homes(member: &Access) -> Vec<Home> {
 /// Makes rows the home of this member's sharded kinds, and returns all homes. This is idempotent.
 async fn record_homes(member: &Access) -> Result<Vec<Home>, StartError> {
     let wishes = own_homes(member);
-    let Some(first) = wishes.first().map(|it| &it.kind) else { return Ok(Vec::new()) };
+    let Some(first) = wishes.first().map(|home| &home.kind) else { return Ok(Vec::new()) };
 
-    let known = member.sharded_kinds().await.map_err(|it| refusal(first, &it))?;
-    for kind in wishes.iter().map(|it| &it.kind).filter(|it| !known.contains(it)) {
+    let known = member.sharded_kinds().await.map_err(|error| refusal(first, &error))?;
+    for kind in wishes.iter().map(|home| &home.kind).filter(|kind| !known.contains(kind)) {
         let name = kind.clone();
         // That member could create a child before it has seen the shards.
-        if let Ok(Some(other)) = member.read(move |it| unsharded_member(it, name.as_str())).await {
+        if let Ok(Some(other)) =
+            member.read(move |node| unsharded_member(node, name.as_str())).await
+        {
             let reason = format!(
                 "the member {other} runs it without `sharded`: stop all such members first"
             );
@@ -102,15 +104,15 @@ async fn record_homes(member: &Access) -> Result<Vec<Home>, StartError> {
     record_loss(member).await.map_err(|error| refusal(first, &error))?;
 
     // A home stays until its retirement, so a member that will be refused must not record one.
-    let stored = member.put_homes(&[]).await.map_err(|it| refusal(first, &it))?;
+    let stored = member.put_homes(&[]).await.map_err(|error| refusal(first, &error))?;
     check_unsharded_kinds(member, &stored)?;
 
-    let homes = member.put_homes(&wishes).await.map_err(|it| refusal(first, &it))?;
+    let homes = member.put_homes(&wishes).await.map_err(|error| refusal(first, &error))?;
     close_lost_kinds(member).await.map_err(|error| refusal(first, &error))?;
 
     let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or move them to rows with a snapshot";
-    let skipped = wishes.iter().find(|wish| homes.iter().all(|it| it.kind != wish.kind));
-    skipped.map_or(Ok(homes), |it| Err(refusal(&it.kind, &reason)))
+    let skipped = wishes.iter().find(|wish| homes.iter().all(|home| home.kind != wish.kind));
+    skipped.map_or(Ok(homes), |home| Err(refusal(&home.kind, &reason)))
 }
 
 /// Keeps the homes and the shards of this member's kinds in place until it stops, and expires their forks. This calls `Entity::configure`.
@@ -146,7 +148,7 @@ pub(in crate::runtime) async fn maintain(supervisor: Supervisor<()>) -> Result<(
         let now = member.clock().now().mono;
         if now >= next_expiry {
             next_expiry = now + EXPIRY_INTERVAL;
-            for home in homes.iter().filter(|it| member.homes().leads(&it.kind)) {
+            for home in homes.iter().filter(|home| member.homes().leads(&home.kind)) {
                 expire_forks(member, home).await;
             }
         }
@@ -159,7 +161,7 @@ pub(in crate::runtime) async fn maintain(supervisor: Supervisor<()>) -> Result<(
 fn specs_of(member: &Access, homes: &[Home]) -> Vec<ChildSpec> {
     let mut specs = Vec::new();
     for (kind, settings) in member.kinds().sharded() {
-        if let Some(home) = homes.iter().find(|it| it.kind == *kind)
+        if let Some(home) = homes.iter().find(|home| home.kind == *kind)
             && let Ok(template) = settings.shard_template(kind)
         {
             let all = (0..home.shards.get()).map(|shard| ShardArgs { shard, of: home.shards });
@@ -177,7 +179,8 @@ async fn start_missing(
 ) -> Result<bool, Stopped> {
     let select = move |node: Inspect<'_>| {
         specs.retain(|spec| {
-            node.spec(&spec.id).is_none_or(|it| mode == StartMode::StartOrReplace && it != spec)
+            node.spec(&spec.id)
+                .is_none_or(|stored| mode == StartMode::StartOrReplace && stored != spec)
         });
         specs
     };

@@ -160,10 +160,11 @@ impl Access {
     {
         let clock = self.clock();
         let deadline = clock.now().mono + STEP_TIMEOUT;
+
         loop {
             match step().await {
-                Err(AccessError::Backend(it))
-                    if it.is_retryable() && clock.now().mono < deadline => {}
+                Err(AccessError::Backend(error))
+                    if error.is_retryable() && clock.now().mono < deadline => {}
                 result => return result,
             }
             self.sleep(RETRY_INTERVAL).await?;

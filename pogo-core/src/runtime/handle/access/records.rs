@@ -67,17 +67,21 @@ impl Access {
         if puts.is_empty() {
             return Ok(Vec::new());
         }
+
         let request = match quorum {
             Some(size) => MembershipRequest::PutToQuorum(puts.to_vec(), size),
             None => MembershipRequest::Put(puts.to_vec()),
         };
         let answer = self.ask_backend(request).await?;
         let Answer::Put(outcomes) = answer else { return Err(answer.into_error().into()) };
+
         if outcomes.contains(&PutOutcome::Ambiguous) {
             let reason = "a write was not acknowledged".to_owned();
             return Err(MembershipError::Ambiguous { backend: "the backend", reason }.into());
         }
-        let stale = puts.iter().zip(outcomes).filter(|(_, it)| *it != PutOutcome::Applied);
+
+        let stale =
+            puts.iter().zip(outcomes).filter(|(_, outcome)| *outcome != PutOutcome::Applied);
         Ok(stale.map(|(put, _)| put.key.clone()).collect())
     }
 
@@ -90,9 +94,10 @@ impl Access {
         value: Option<Bytes>,
     ) -> Result<bool, AccessError> {
         let now = self.clock().now().wall.as_millis();
-        let hlc = stored.map_or(now, |it| now.max(it.version.hlc.saturating_add(1)));
+        let hlc = stored.map_or(now, |stamp| now.max(stamp.version.hlc.saturating_add(1)));
         let version = Version::of(hlc, self.handle.me().await?.id.boot, value.as_deref());
         let record = Record { stamp: Stamp { version, stage: Stage::Live }, value };
+
         let expect = stored.map_or(Expect::Absent, Expect::Exactly);
         let puts = [Put { key, record, expect }];
         Ok(self.retrying(|| self.put_records(&puts)).await?.is_empty())

@@ -21,12 +21,14 @@ pub(super) fn first_difference(ours: &ChildSpec, theirs: &ChildSpec) -> Option<F
 fn compare(ours: &Value, theirs: &Value) -> Option<Field> {
     if let (Value::Object(ours), Value::Object(theirs)) = (ours, theirs) {
         return ours.keys().chain(theirs.keys()).find_map(|name| {
-            let [ours, theirs] = [ours, theirs].map(|it| it.get(name).unwrap_or(&Value::Null));
+            let [ours, theirs] =
+                [ours, theirs].map(|object| object.get(name).unwrap_or(&Value::Null));
             let inner = compare(ours, theirs)?;
             let separator = if inner.path.is_empty() { "" } else { "." };
             Some(Field { path: format!("{name}{separator}{}", inner.path), ..inner })
         });
     }
+
     let sorted = |value: &Value| {
         let mut elements: Vec<_> = value.as_array()?.iter().map(Value::to_string).collect();
         elements.sort_unstable();
@@ -34,7 +36,7 @@ fn compare(ours: &Value, theirs: &Value) -> Option<Field> {
     };
     (ours != theirs).then(|| Field {
         path: String::new(),
-        is_reordered: sorted(ours).is_some_and(|it| Some(it) == sorted(theirs)),
+        is_reordered: sorted(ours).is_some_and(|elements| Some(elements) == sorted(theirs)),
     })
 }
 

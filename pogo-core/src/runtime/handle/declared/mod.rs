@@ -37,11 +37,13 @@ impl fmt::Display for Disagreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<_> = self.members.iter().map(MemberName::as_str).collect();
         write!(f, "set {} has another list on {}: ", self.set, members.join(", "))?;
+
         match (&self.child, &self.field) {
             (None, _) => f.write_str("the list of this member stays in effect")?,
             (Some(child), None) => write!(f, "only one of the lists has {child}")?,
             (Some(child), Some(field)) => write!(f, "{child} differs in `{field}`")?,
         }
+
         if self.is_reordered {
             f.write_str(", but only in its order; use a BTreeSet or sort it")?;
         }
@@ -71,7 +73,8 @@ impl DeclaredSet {
             let reason = "has more children than one set allows: use several sets";
             return Err(StartError::Setting { setting: "declare", reason });
         }
-        let specs: Vec<_> = specs.into_iter().map(|it| config.with_default_mode(it)).collect();
+
+        let specs: Vec<_> = specs.into_iter().map(|spec| config.with_default_mode(spec)).collect();
         for spec in &specs {
             let checked = if seen.insert(spec.id.clone()) {
                 kinds.check(spec).and_then(|()| Ok(spec.fits(config.exclusivity)?))
@@ -80,6 +83,7 @@ impl DeclaredSet {
             };
             checked.map_err(|source| StartError::Child { id: spec.id.clone(), source })?;
         }
+
         let manifest = Manifest::new(0, &specs, &[]);
         Ok(Self { name: name.parse()?, specs, digest: manifest.digest(), manifest })
     }
@@ -90,17 +94,20 @@ impl DeclaredSet {
 
     /// Returns why the child `id` of this list has not been created, if the list is not in effect yet.
     pub(super) fn wait_of(&self, id: &ChildId, node: Inspect<'_>) -> Option<String> {
-        let agreement = self.specs.iter().any(|it| it.id == *id).then(|| self.agreement(node))?;
-        if agreement.and_then(|it| it.stored).is_some_and(|(_, is_ours)| is_ours) {
+        let agreement =
+            self.specs.iter().any(|spec| spec.id == *id).then(|| self.agreement(node))?;
+        if agreement.and_then(|agreement| agreement.stored).is_some_and(|(_, is_ours)| is_ours) {
             return None;
         }
-        let detail = self.disagreement(node).map(|it| format!("; {it}")).unwrap_or_default();
+
+        let detail = self.disagreement(node).map(|found| format!("; {found}")).unwrap_or_default();
         Some(format!("its declared list waits for all members to agree{detail}"))
     }
 
     pub(in crate::runtime) fn disagreement(&self, node: Inspect<'_>) -> Option<Disagreement> {
         let Agreement { dissenters: members, stored, .. } =
-            self.agreement(node).filter(|it| !it.dissenters.is_empty())?;
+            self.agreement(node).filter(|agreement| !agreement.dissenters.is_empty())?;
+
         let changed = || {
             self.specs.iter().find_map(|ours| match node.wanted(&ours.id) {
                 Some(theirs) => Some((ours.id.clone(), Some(first_difference(ours, &theirs)?))),
@@ -108,13 +115,15 @@ impl DeclaredSet {
             })
         };
         let removed = || {
-            let listed = self.specs.iter().map(|it| it.id.clone()).collect();
+            let listed = self.specs.iter().map(|spec| spec.id.clone()).collect();
             let list = Declaration { set: Some(self.name.clone()), ..Declaration::default() };
             Some((node.plan_removals(&listed, &list).into_iter().next()?.id, None))
         };
+
         let is_in_effect = stored.is_some_and(|(_, is_ours)| is_ours);
         let (child, field) = if is_in_effect { None } else { changed().or_else(removed) }.unzip();
-        let (field, is_reordered) = field.flatten().map(|it| (it.path, it.is_reordered)).unzip();
+        let (field, is_reordered) =
+            field.flatten().map(|field| (field.path, field.is_reordered)).unzip();
         let is_reordered = is_reordered.unwrap_or_default();
         Some(Disagreement { set: self.name.clone(), members, child, field, is_reordered })
     }

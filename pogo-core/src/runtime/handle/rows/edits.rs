@@ -41,7 +41,8 @@ pub(in crate::runtime) struct Draft {
 impl Draft {
     fn of(loaded: LoadedRow, now: WallTime) -> Self {
         let row = Row::of(&loaded);
-        let checkpoint = loaded.contents.map(|it| it.value).filter(|it| !it.is_empty());
+        let checkpoint =
+            loaded.contents.map(|contents| contents.value).filter(|value| !value.is_empty());
         Self { row, checkpoint, now, value: None, ends_run: false }
     }
 

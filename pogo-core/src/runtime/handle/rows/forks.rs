@@ -133,7 +133,7 @@ pub(in crate::runtime) async fn forks_of(
         }
     }
 
-    forks.sort_by_key(|it| it.notes.retained_at);
+    forks.sort_by_key(|fork| fork.notes.retained_at);
     Ok(forks)
 }
 
@@ -147,8 +147,9 @@ pub(in crate::runtime) async fn forked_rows(
     let query = PageQuery { prefix, with_values: false, ..PageQuery::new(kind.clone(), limit) };
 
     let page = member.page_rows(query).await?.into_iter();
-    let notes = page.filter_map(|(_, it)| serde_json::from_slice::<ForkNotes>(&it.notes).ok());
-    let mut entities: Vec<_> = notes.map(|it| it.entity).collect();
+    let notes =
+        page.filter_map(|(_, contents)| serde_json::from_slice::<ForkNotes>(&contents.notes).ok());
+    let mut entities: Vec<_> = notes.map(|fork| fork.entity).collect();
     entities.dedup();
     Ok(entities)
 }
@@ -160,7 +161,7 @@ pub(in crate::runtime) async fn delete_forks(
     matches: impl Fn(&ForkNotes) -> bool,
 ) -> Result<(), EditError> {
     let forks = forks_of(member, entity, shard).await?;
-    let heads = forks.into_iter().filter(|it| matches(&it.notes)).map(|it| it.head);
+    let heads = forks.into_iter().filter(|fork| matches(&fork.notes)).map(|fork| fork.head);
     delete_fork_rows(member, &shard.kind, heads.collect()).await
 }
 

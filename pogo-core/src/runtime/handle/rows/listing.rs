@@ -49,7 +49,9 @@ fn describe(
     shard: Option<&ChildInfo>,
     now: WallTime,
 ) -> ChildInfo {
-    let member = shard.filter(|it| it.status == Status::Running).and_then(|it| it.member.clone());
+    let member = shard
+        .filter(|shard| shard.status == Status::Running)
+        .and_then(|shard| shard.member.clone());
     let is_served = member.is_some();
     let lateness = notes.alarm.filter(|at| *at <= now).map(|at| time_until(now, at));
 
@@ -131,7 +133,8 @@ async fn explain_in_shard(
     shard: &ShardRoute,
 ) -> Result<Option<Explanation>, AccessError> {
     let row = member.load_row(id).await?;
-    let Some(contents) = row.contents.filter(|it| !it.value.is_empty() || row.status.flags != 0)
+    let Some(contents) =
+        row.contents.filter(|contents| !contents.value.is_empty() || row.status.flags != 0)
     else {
         return Ok(None);
     };
@@ -183,7 +186,7 @@ pub(in crate::runtime) async fn list_rows_with(
     for (head, contents) in page {
         let notes = Notes::read(head.status, &contents.notes);
         if !is_vacant(head.status, &notes) {
-            let shard = member.homes().shard_of(&head.id).and_then(|it| shards.get(&it.id));
+            let shard = member.homes().shard_of(&head.id).and_then(|route| shards.get(&route.id));
             entities.push(describe(head.id, &kind, notes, head.status.due, shard, now));
         }
     }
@@ -196,7 +199,8 @@ pub(in crate::runtime) async fn shards_of(
     kind: &Kind,
 ) -> Result<BTreeMap<ChildId, ChildInfo>, AccessError> {
     let count = member.homes().count_of(kind).map_or(0, std::num::NonZeroU16::get);
-    let ids: Vec<_> = (0..count).filter_map(|it| shard::shard_id(kind.as_str(), it).ok()).collect();
+    let ids: Vec<_> =
+        (0..count).filter_map(|index| shard::shard_id(kind.as_str(), index).ok()).collect();
 
     let lookup = move |node: crate::node::Inspect<'_>| {
         ids.into_iter().filter_map(|id| node.child(&id).map(|child| (id, child))).collect()

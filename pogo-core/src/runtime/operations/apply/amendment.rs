@@ -36,6 +36,7 @@ pub(super) async fn apply_or_defer(
     let Some(set) = options.set.clone().filter(|_| !report.waits_for.is_empty()) else {
         return Ok(report);
     };
+
     let deferred = member.handle().extension::<Deferred>();
     if lock(&deferred.0).insert(set.clone()) {
         let message =
@@ -60,6 +61,7 @@ async fn apply_when_agreed(
     let list = Manifest::new(options.revision.unwrap_or_default(), &specs, &[]).id();
     let mut backoff = Backoff::new(CHECK_INTERVAL, LONGEST_RETRY);
     let mut delay = CHECK_INTERVAL;
+
     loop {
         member.sleep(delay).await?;
         let name = set.clone();
@@ -70,6 +72,7 @@ async fn apply_when_agreed(
             // Every proposer applies the list, because the first one may fail midway.
             Verdict::Apply => {}
         }
+
         match run(member.clone(), Caller::Application, specs.clone(), options).await {
             Ok(report) if report.waits_for.is_empty() => return Ok(()),
             Ok(_) => {}

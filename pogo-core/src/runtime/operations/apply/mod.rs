@@ -193,12 +193,14 @@ async fn apply_for(
         }
         _ => {}
     }
+
     let specs = member.read(move |node| node.with_default_mode(specs)).await?;
     let report = if caller == Caller::Application {
         amendment::apply_or_defer(member.handle().detached().access(), specs, options).await?
     } else {
         run(member.clone(), caller, specs, options).await?
     };
+
     if let (Some(set), Some(current), false) = (&options.set, report.superseded_by, options.dry_run)
     {
         tracing::warn!(

@@ -56,29 +56,31 @@ pub(super) async fn run(
         caller,
         options,
         list: Arc::new(list),
-        listed: Arc::new(specs.iter().map(|it| &it.id).chain(&options.keep).cloned().collect()),
+        listed: Arc::new(specs.iter().map(|spec| &spec.id).chain(&options.keep).cloned().collect()),
         manifest: options.revision.map(|revision| Manifest::new(revision, &specs, &options.keep)),
         is_agreed: caller == Caller::Declaration,
         report: ApplyReport::default(),
     };
     let mut steps = apply.plan(specs).await?;
 
-    let replaces = steps.iter().any(|it| matches!(it.action, Ok(Action::Replace)));
+    let replaces = steps.iter().any(|step| matches!(step.action, Ok(Action::Replace)));
     if replaces && caller == Caller::Application && yield_if_failing(&apply.member, options).await?
     {
-        let specs = steps.into_iter().map(|it| Arc::unwrap_or_clone(it.spec)).collect();
+        let specs = steps.into_iter().map(|step| Arc::unwrap_or_clone(step.spec)).collect();
         steps = apply.plan(specs).await?;
     }
 
     // Members act on a manifest that prunes, so it must wait for the specs if that would stop a child.
-    let is_valid = steps.iter().all(|it| it.action.is_ok());
+    let is_valid = steps.iter().all(|step| step.action.is_ok());
     let prunes = options.prune && is_valid && apply.removals().await?.is_empty();
     if !apply.store_manifest(prunes).await? {
         return Ok(apply.report);
     }
+
     apply.register().await;
     apply.watch(&steps).await;
     apply.write(steps).await;
+
     if apply.report.failed.is_empty() && apply.store_manifest(options.prune).await? && options.prune
     {
         apply.prune().await?;
@@ -109,16 +111,19 @@ impl Apply<'_> {
         if connected.await.map_err(backend_error)? {
             // The store is authoritative, and the local copy may lag.
             for specs in specs.chunks(READ_SIZE) {
-                self.refresh(specs.iter().map(|it| spec_key(&it.id)).collect()).await?;
+                self.refresh(specs.iter().map(|spec| spec_key(&spec.id)).collect()).await?;
             }
         }
+
         if self.list.set.is_some()
             && let Some(member) = member.read(|node| node.member_without_sets()).await?
         {
             return Err(RequestError::NeedsUpgrade { feature: Feature::Sets, member }.into());
         }
+
         let list = Arc::clone(&self.list);
         let mut steps = member.read(move |node| node.plan_list(specs, &list)).await?;
+
         for step in &mut steps {
             if matches!(step.action, Ok(Action::Create | Action::Replace))
                 && let Err(error) = member.handle().check(&step.spec)
@@ -133,9 +138,14 @@ impl Apply<'_> {
     async fn refresh(&self, keys: Vec<Key>) -> Result<Vec<Stamp>, ApplyError> {
         let read = self.member.retrying(|| self.member.get_records(keys.clone()));
         let records = read.await.map_err(backend_error)?;
-        let found: Vec<_> =
-            keys.into_iter().zip(records).filter_map(|(key, it)| Some((key, it?))).collect();
+
+        let found: Vec<_> = keys
+            .into_iter()
+            .zip(records)
+            .filter_map(|(key, record)| Some((key, record?)))
+            .collect();
         let stamps = found.iter().map(|(_, record)| record.stamp).collect();
+
         let reply = self.request(ListRequest::Merge(found)).await;
         if matches!(reply, Some(Reply::Member(Ok(())))) { Ok(stamps) } else { Err(Stopped.into()) }
     }
@@ -148,24 +158,28 @@ impl Apply<'_> {
     async fn store_manifest(&mut self, prunes: bool) -> Result<bool, ApplyError> {
         let Some(set) = &self.options.set else { return Ok(true) };
         let conflict = |current| Err(ApplyError::RevisionConflict { set: set.clone(), current });
+
         for _ in 0..MANIFEST_ATTEMPTS {
             let stamp = self.refresh(vec![set_key(set)]).await?.pop();
             let name = set.clone();
             let stored = self.member.read(move |node| node.manifest(&name)).await?;
             let Some(ours) = &self.manifest else {
-                return stored.map_or(Ok(true), |it| conflict(it.revision));
+                return stored.map_or(Ok(true), |stored| conflict(stored.revision));
             };
+
             match stored {
-                Some(it) if it.revision > ours.revision => {
-                    self.report.superseded_by = Some(it.revision);
+                Some(newer) if newer.revision > ours.revision => {
+                    self.report.superseded_by = Some(newer.revision);
                     // These include the specs that the node skipped.
                     self.report.unchanged.clear();
                     return Ok(false);
                 }
-                Some(it) if it.is_same_list(ours) && (it.prunes || !prunes) => return Ok(true),
-                Some(it) if it.revision == ours.revision && it.prunes => {
+                Some(same) if same.is_same_list(ours) && (same.prunes || !prunes) => {
+                    return Ok(true);
+                }
+                Some(other) if other.revision == ours.revision && other.prunes => {
                     match self.propose(set, ours.id()).await? {
-                        Verdict::Refuse => return conflict(it.revision),
+                        Verdict::Refuse => return conflict(other.revision),
                         Verdict::Wait(members) => {
                             self.report.waits_for = members;
                             return Ok(false);
@@ -176,6 +190,7 @@ impl Apply<'_> {
                 _ if self.options.dry_run => return Ok(true),
                 Some(_) | None => {}
             }
+
             let mut next = ours.clone();
             next.prunes = prunes;
             let puts = [next.to_put(set, stamp)];
@@ -184,6 +199,7 @@ impl Apply<'_> {
                 return Ok(true);
             }
         }
+
         Err(ApplyError::Backend(unavailable("other callers keep changing the set")))
     }
 
@@ -203,9 +219,9 @@ impl Apply<'_> {
         let Some(set) = self.options.set.as_ref().filter(|_| self.is_agreed) else { return };
 
         let has_new_args =
-            |step: &&Step| step.previous.as_ref().is_some_and(|it| it.args != step.spec.args);
+            |step: &&Step| step.previous.as_ref().is_some_and(|old| old.args != step.spec.args);
         let changed: Vec<_> =
-            steps.iter().filter(has_new_args).map(|it| Arc::clone(&it.spec)).collect();
+            steps.iter().filter(has_new_args).map(|step| Arc::clone(&step.spec)).collect();
         if !changed.is_empty() {
             self.request(ListRequest::Watch(set.clone(), changed)).await;
         }
@@ -216,8 +232,10 @@ impl Apply<'_> {
         if self.caller != Caller::Application {
             return Ok(Verdict::Refuse);
         }
+
         let reply = self.request(ListRequest::Propose(set.clone(), list)).await;
         let Some(Reply::Member(Ok(()))) = reply else { return Err(Stopped) };
+
         let set = set.clone();
         self.member.read(move |node| node.verdict(&set, list)).await
     }
@@ -225,19 +243,21 @@ impl Apply<'_> {
     /// Writes the valid specs. Unchanged ones are sent too, so that the node confirms them (R3).
     async fn write(&mut self, mut steps: Vec<Step>) {
         if !self.options.dry_run {
-            let mut valid: Vec<_> = steps.iter_mut().filter(|it| it.action.is_ok()).collect();
+            let mut valid: Vec<_> = steps.iter_mut().filter(|step| step.action.is_ok()).collect();
             let mut chunks = Vec::new();
             for chunk in valid.chunks_mut(CHUNK_SIZE) {
                 chunks.push(self.write_chunk(chunk));
             }
             join_all(chunks).await;
         }
+
         for Step { spec, action, previous, set, is_finished } in steps {
             let id = spec.id.clone();
             self.report.sets.extend(set.map(|set| (id.clone(), set)));
             if is_finished && action.is_ok() {
                 self.report.finished.push(id.clone());
             }
+
             match action {
                 Ok(Action::Create) => self.report.created.push(id),
                 Ok(Action::Replace) => {
@@ -252,13 +272,14 @@ impl Apply<'_> {
 
     /// Writes specs, and corrects each planned action that did not happen.
     async fn write_chunk(&self, steps: &mut [&mut Step]) {
-        let specs = steps.iter().map(|it| Arc::clone(&it.spec)).collect();
+        let specs = steps.iter().map(|step| Arc::clone(&step.spec)).collect();
         let reply = self.request(ListRequest::Declare(Arc::clone(&self.list), specs)).await;
         let results = if let Some(Reply::Started(results)) = reply {
             results
         } else {
             vec![Err(RequestError::Stopping.into()); steps.len()]
         };
+
         for (step, result) in steps.iter_mut().zip(results) {
             if !matches!(result, Ok(Started::Accepted)) {
                 step.action = result.map(|_| Action::Keep);
@@ -278,6 +299,7 @@ impl Apply<'_> {
         for chunk in removals.chunks(CHUNK_SIZE) {
             chunks.push(self.prune_chunk(chunk));
         }
+
         let results = join_all(chunks).await.into_iter().flatten();
         for (Removal { id, is_finished }, result) in removals.into_iter().zip(results) {
             match result {
@@ -293,7 +315,8 @@ impl Apply<'_> {
         if self.options.dry_run {
             return vec![Ok(Terminated::Accepted); removals.len()];
         }
-        let ids = removals.iter().map(|it| it.id.clone()).collect();
+
+        let ids = removals.iter().map(|removal| removal.id.clone()).collect();
         let reply = self.request(ListRequest::Prune(Arc::clone(&self.list), ids)).await;
         let Some(Reply::TerminatedMany(results)) = reply else {
             return vec![Err(RequestError::Stopping); removals.len()];

@@ -60,8 +60,11 @@ pub struct ShardedKind {
 
 impl ShardedKind {
     fn of(census: Census, running_shards: usize) -> Self {
-        let with =
-            |flag: u16| census.flagged.iter().filter(|it| it.0 & flag != 0).map(|it| it.1).sum();
+        let with = |flag: u16| {
+            let matching = census.flagged.iter().filter(|(flags, _)| flags & flag != 0);
+            matching.map(|(_, count)| count).sum()
+        };
+
         Self {
             entities: census.rows,
             is_estimate: census.rows >= COUNT_LIMIT.into(),
@@ -134,7 +137,7 @@ impl<B> Supervisor<B> {
             }
 
             let shards = shards_of(member, &census.home.kind).await?;
-            let running = shards.values().filter(|it| it.status == Status::Running).count();
+            let running = shards.values().filter(|shard| shard.status == Status::Running).count();
             kinds.push(ShardedKind::of(census, running));
         }
         Ok(kinds)

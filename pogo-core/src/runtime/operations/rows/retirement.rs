@@ -124,7 +124,7 @@ impl<B> Supervisor<B> {
 
         let is_estimate = entities >= COUNT_LIMIT.into();
         let tolerance = if is_estimate { entities / 5 } else { 0 };
-        if confirmed.is_none_or(|it| it < entities - tolerance) {
+        if confirmed.is_none_or(|count| count < entities - tolerance) {
             return Err(RetireError::Unconfirmed { kind: kind.clone(), entities, is_estimate });
         }
 
@@ -157,7 +157,7 @@ async fn census_of(member: &Access, kind: &Kind) -> Result<Option<Census>, Retir
     let has_homes = !member.stored_homes().await?.is_empty();
     let kinds = if has_homes { member.retrying(|| read_census(member)).await? } else { Vec::new() };
 
-    Ok(kinds.into_iter().find(|it| it.home.kind == *kind))
+    Ok(kinds.into_iter().find(|census| census.home.kind == *kind))
 }
 
 pub(in crate::runtime::operations) async fn check_unused(
@@ -166,9 +166,9 @@ pub(in crate::runtime::operations) async fn check_unused(
 ) -> Result<(), RetireError> {
     member.retrying(|| member.check_synced()).await?;
 
-    let user = member.handle().members().await?.into_iter().find(|it| it.kinds.contains(kind));
-    user.map_or(Ok(()), |it| {
-        Err(RetireError::InUse { kind: kind.clone(), member: it.id.name.to_string() })
+    let user = member.handle().members().await?.into_iter().find(|peer| peer.kinds.contains(kind));
+    user.map_or(Ok(()), |peer| {
+        Err(RetireError::InUse { kind: kind.clone(), member: peer.id.name.to_string() })
     })
 }
 
@@ -190,7 +190,7 @@ pub(in crate::runtime::operations) async fn check_no_senders(
 /// Members forget the home with the first shard, so that one is last.
 async fn stop_shards(member: &Access, home: &Home) -> Result<(), AccessError> {
     for indexes in [1..home.shards.get(), 0..1] {
-        let ids = indexes.filter_map(|it| shard::shard_id(home.kind.as_str(), it).ok());
+        let ids = indexes.filter_map(|index| shard::shard_id(home.kind.as_str(), index).ok());
 
         for result in member.handle().terminate_children(ids.collect::<Vec<_>>()).await {
             result.map_err(|error| unavailable(&format!("cannot stop a shard: {error}")))?;

@@ -45,7 +45,7 @@ pub(in crate::runtime::operations) async fn row_checkpoint(
     id: &ChildId,
 ) -> Result<Option<Bytes>, AccessError> {
     let row = member.retrying(|| member.load_row(id)).await?;
-    Ok(row.contents.map(|it| it.value).filter(|it| !it.is_empty()))
+    Ok(row.contents.map(|contents| contents.value).filter(|value| !value.is_empty()))
 }
 
 pub(in crate::runtime::operations) async fn row_state(
@@ -56,12 +56,12 @@ pub(in crate::runtime::operations) async fn row_state(
     let row = member.retrying(|| member.load_row(id)).await?;
     let forks = forks_of(member, id, shard).await?;
 
-    let checkpoint = row.contents.map(|it| it.value).filter(|it| !it.is_empty());
+    let checkpoint = row.contents.map(|contents| contents.value).filter(|value| !value.is_empty());
     if checkpoint.is_none() && forks.is_empty() && row.status.flags == 0 {
         return Err(ChildStateError::NotFound { id: id.clone() });
     }
 
-    let current = checkpoint.as_ref().and_then(|it| version(name_of(row.expected), None, it));
+    let current = checkpoint.as_ref().and_then(|value| version(name_of(row.expected), None, value));
     let is_missing = checkpoint.is_some() && current.is_none();
     let forks = forks.into_iter().filter_map(|fork| {
         version(fork.notes.name, Some(fork.notes.retained_at.as_millis()), &fork.checkpoint)
@@ -82,7 +82,8 @@ pub(in crate::runtime::operations) async fn checkpoint_page(
     let last = page.last().map(|(head, _)| head.id.clone());
 
     let rows = page.into_iter().filter(|(_, contents)| !contents.value.is_empty());
-    let checkpoints = rows.map(|(head, it)| (head.id, serde_json::from_slice(&it.value).ok()));
+    let checkpoints =
+        rows.map(|(head, contents)| (head.id, serde_json::from_slice(&contents.value).ok()));
     Ok((last, checkpoints.collect()))
 }
 
@@ -136,7 +137,7 @@ pub(in crate::runtime::operations) async fn choose_row_state(
             ));
         }
         StateChoice::Fork(name) => {
-            let fork = state.forks.iter().find(|it| it.name == name);
+            let fork = state.forks.iter().find(|fork| fork.name == name);
             let fork = fork.ok_or_else(|| refused(id, format!("it has no fork {name:?}")))?;
 
             let checkpoint = NewState::Stored(fork.state.get().to_owned().into());
@@ -145,8 +146,9 @@ pub(in crate::runtime::operations) async fn choose_row_state(
         }
     };
 
-    let deleted =
-        delete_forks(member, id, shard, |it| chosen.as_ref().is_none_or(|name| it.name == *name));
+    let deleted = delete_forks(member, id, shard, |fork| {
+        chosen.as_ref().is_none_or(|name| fork.name == *name)
+    });
     deleted.await.map_err(|error| match (chosen.is_some(), state_error(id, error)) {
         (true, ChildStateError::Refused { reason, .. }) => incomplete(id, reason),
         (_, error) => error,

@@ -136,6 +136,7 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
     pub(super) fn begin(source: &'a mut R) -> io::Result<Self> {
         let len = source.seek(SeekFrom::End(0))?;
         source.rewind()?;
+
         let mut header = Vec::new();
         let offset = HEADER_BYTES as u64;
         Read::take(&mut *source, offset).read_to_end(&mut header)?;
@@ -143,6 +144,7 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
         if header.len() < MAGIC.len() {
             return Err(invalid(NotASnapshot));
         }
+
         let unread =
             len.checked_sub(offset + CHECKSUM_BYTES as u64).ok_or_else(|| invalid(Damaged))?;
         let mut checksum = Xxh3Default::new();
@@ -184,6 +186,7 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
             self.used = self.buffer.len();
             self.read_more()?;
         }
+
         let mut expected = [0; CHECKSUM_BYTES];
         self.source.read_exact(&mut expected)?;
         if self.checksum.digest() == u64::from_le_bytes(expected) {
@@ -200,11 +203,13 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
         if known >= MAX_ITEM_BYTES {
             return Err(invalid(Damaged));
         }
+
         let wanted = self.unread.min(known.max(READ_BYTES) as u64);
         let read = Read::take(&mut *self.source, wanted).read_to_end(&mut self.buffer)?;
         if read == 0 {
             return Err(invalid(Damaged));
         }
+
         self.checksum.update(self.buffer.split_at(known).1);
         self.unread -= read as u64;
         Ok(())

@@ -46,8 +46,9 @@ impl Target {
 
     async fn names_in_use(&self) -> Result<BTreeSet<MemberName>, SnapshotError> {
         let names = self.member.read(|node| {
-            let mut names = node.quorum_health().map(|it| it.names.clone()).unwrap_or_default();
-            names.extend(node.members().into_iter().map(|it| it.id.name));
+            let mut names =
+                node.quorum_health().map(|health| health.names.clone()).unwrap_or_default();
+            names.extend(node.members().into_iter().map(|peer| peer.id.name));
             names
         });
         Ok(names.await?)
@@ -60,7 +61,7 @@ impl Target {
         member.check_synced().await?;
 
         let (members, names) = member.read(|node| (node.members(), node.cordoned_names())).await?;
-        if members.iter().any(|it| !it.cordoned && names.contains(&it.id.name)) {
+        if members.iter().any(|peer| !peer.cordoned && names.contains(&peer.id.name)) {
             return Err(unavailable("a member has not applied its cordon").into());
         }
         Ok(())

@@ -108,6 +108,7 @@ impl Dump {
             if !member.retrying(|| member.check_synced()).await?.dumps {
                 return Ok(Err("the backend cannot read all records as of one instant".to_owned()));
             }
+
             #[expect(
                 clippy::redundant_closure_for_method_calls,
                 reason = "a path is not generic over the lifetime"
@@ -124,6 +125,7 @@ impl Dump {
                 }
                 Err(Failure::Stopped) => return Err(Stopped.into()),
             }
+
             member.sleep(RETRY_INTERVAL).await?;
         }
     }
@@ -144,14 +146,18 @@ impl Dump {
     /// Returns the next children in the order of their ids, or `None` at the end. It is cancel safe.
     pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<SavedChild>>, SnapshotError> {
         let Some(batch) = self.batches.front() else { return Ok(None) };
-        let states = self.spool.load(batch.iter().map(|it| it.state.clone()).collect()).await;
+        let states = self.spool.load(batch.iter().map(|child| child.state.clone()).collect()).await;
         let states = states.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
+
         let batch = self.batches.pop_front().into_iter().flatten().zip(states);
         let children: Vec<_> = batch
-            .filter_map(|(it, state)| SavedChild::new(it.id, Stored { state, spec: Some(it.spec) }))
+            .filter_map(|(child, state)| {
+                SavedChild::new(child.id, Stored { state, spec: Some(child.spec) })
+            })
             .collect();
+
         if self.obstacle.is_none() {
-            self.obstacle = children.iter().find_map(|it| self.plan.obstacle(it));
+            self.obstacle = children.iter().find_map(|child| self.plan.obstacle(child));
         }
         Ok(Some(children))
     }
@@ -169,6 +175,7 @@ impl Pages {
             has_marker: false,
             has_loss: false,
         };
+
         let mut cursor = None;
         loop {
             let answer = member.ask_backend(MembershipRequest::Dump(cursor, plan.quorum)).await?;
@@ -203,20 +210,22 @@ impl Pages {
                     set(&mut self.cordons, name, record.filter(is_cordon));
                 }
                 Some(SavedKey::Set(name)) => {
-                    set(&mut self.sets, name, record.filter(|it| it.value.is_some()));
+                    set(&mut self.sets, name, record.filter(|record| record.value.is_some()));
                 }
                 None if key.as_str() == LOSS_KEY => {
                     self.has_loss = !LossRecord::decode(record.as_ref()).kinds.is_empty();
                 }
                 None if key.as_str() == marker::KEY => {
-                    self.has_marker = record.is_some_and(|it| it.value.is_some());
+                    self.has_marker = record.is_some_and(|marker| marker.value.is_some());
                 }
                 None => {}
             }
         }
+
         let (ids, records): (Vec<_>, Vec<Record>) = states.into_iter().unzip();
         let slots = if may_spool {
-            let bytes = records.iter().filter_map(|it| it.value.as_ref()).map(Bytes::len).sum();
+            let bytes =
+                records.iter().filter_map(|record| record.value.as_ref()).map(Bytes::len).sum();
             self.spool.store(records, bytes).await?
         } else {
             records.into_iter().map(Slot::InMemory).collect()
@@ -228,7 +237,8 @@ impl Pages {
     /// Finds an entity that the snapshot would omit. A spec needs no quorum, so it can reach the voters after the first state.
     fn entity_without_spec(&self) -> Option<&ChildId> {
         let mut alone = self.states.iter().filter(|(id, _)| !self.specs.contains_key(*id));
-        let found = alone.find(|(_, it)| matches!(it, Slot::InMemory(it) if is_entity_state(it)));
+        let found =
+            alone.find(|(_, slot)| matches!(slot, Slot::InMemory(state) if is_entity_state(state)));
         found.map(|(id, _)| id)
     }
 
@@ -242,7 +252,7 @@ impl Pages {
 
         let child = |(id, spec)| DumpedChild { state: self.states.remove(&id), id, spec };
         let children: Vec<_> = self.specs.into_iter().map(child).collect();
-        let batches = batches(&children, |it| it.state.is_some());
+        let batches = batches(&children, |child| child.state.is_some());
         let batches = batches.into_iter().map(Vec::from).collect();
         Dump {
             plan,

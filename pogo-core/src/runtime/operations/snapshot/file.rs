@@ -113,6 +113,7 @@ impl<R: Read + Seek> SnapshotFile<R> {
 
         let ((epoch, running), _) = decoder.item()?;
         let cordons = decoder.list()?;
+
         let (count, _) = decoder.item::<usize>()?;
         let mut children = Vec::new();
         let mut unreadable = None;
@@ -123,17 +124,20 @@ impl<R: Read + Seek> SnapshotFile<R> {
             }
             children.push(IndexedChild::new(&child, Some(Location::Child(extent))));
         }
+
         let sets = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = alarms.into_iter().collect();
         let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
         let coverage = if decoder.is_at_end() { Coverage::Whole } else { decoder.item()?.0 };
         let forked = if decoder.is_at_end() { 0 } else { decoder.item()?.0 };
+
         // The file may have changed since the first pass.
         let checksum = decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
         }
+
         let outline = ClusterSnapshot {
             epoch,
             running,
@@ -186,9 +190,11 @@ impl<R: Read + Seek> SnapshotFile<R> {
 impl<R> SnapshotFile<R> {
     /// Counts the snapshot's content.
     pub fn summary(&self) -> SnapshotSummary {
-        let children = self.children.iter().filter(|it| is_runnable(&it.stateless.spec)).count();
-        let missing_state = self.children.iter().filter(|it| it.is_state_missing).count();
-        let with_record = self.children.iter().filter(|it| it.has_state).count();
+        let children =
+            self.children.iter().filter(|child| is_runnable(&child.stateless.spec)).count();
+        let missing_state = self.children.iter().filter(|child| child.is_state_missing).count();
+        let with_record = self.children.iter().filter(|child| child.has_state).count();
+
         let outline = self.outline.summary();
         SnapshotSummary {
             children: children + outline.sharded,

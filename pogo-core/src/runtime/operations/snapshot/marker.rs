@@ -122,7 +122,7 @@ impl<B> Supervisor<B> {
     /// If the future is dropped, the restore may or may not be abandoned.
     pub async fn abandon_restore(&self) -> Result<bool, SnapshotError> {
         let member = &self.access();
-        let marker = read_marker(member).await?.filter(|it| it.value.is_some());
+        let marker = read_marker(member).await?.filter(|record| record.value.is_some());
         let was_closed = open_kinds(member).await?;
         let Some(marker) = marker else { return Ok(was_closed) };
 

@@ -90,7 +90,7 @@ impl<'a> Merge<'a> {
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
         if !self.options.dry_run && !self.options.overwrite {
-            for batch in self.batches_of(|it| it.has_state) {
+            for batch in self.batches_of(|child| child.has_state) {
                 self.prepare(&batch).await?;
                 progress(&self.report);
             }
@@ -98,7 +98,7 @@ impl<'a> Merge<'a> {
         }
 
         for phase in [Phase::Inactive, Phase::Passive, Phase::Held, Phase::Active] {
-            let batches = self.batches_of(|it| self.phase(it) == phase);
+            let batches = self.batches_of(|child| self.phase(child) == phase);
             for batch in &batches {
                 if phase == Phase::Held {
                     self.change_specs(batch, held_spec).await?;
@@ -124,17 +124,20 @@ impl<'a> Merge<'a> {
 
     /// Returns the positions of the selected children.
     fn batches_of(&self, select: impl Fn(&IndexedChild) -> bool) -> Vec<Vec<usize>> {
-        let selected: Vec<_> = self.children.iter().enumerate().filter(|it| select(it.1)).collect();
-        let batches = batches(&selected, |(_, it)| it.has_state).into_iter();
+        let selected: Vec<_> =
+            self.children.iter().enumerate().filter(|(_, child)| select(child)).collect();
+        let batches = batches(&selected, |(_, child)| child.has_state).into_iter();
         batches.map(|batch| batch.iter().map(|(at, _)| *at).collect()).collect()
     }
 
     fn phase(&self, child: &IndexedChild) -> Phase {
+        let entity = child.entity.as_ref();
+
         if child.is_paused_or_ended || self.pauses(child) {
             Phase::Inactive
-        } else if child.entity.as_ref().is_some_and(|it| !it.has_outbox && !it.has_alarm) {
+        } else if entity.is_some_and(|entity| !entity.has_outbox && !entity.has_alarm) {
             Phase::Passive
-        } else if child.entity.is_some() && self.first_pass.omitted.contains(&child.stateless.id) {
+        } else if entity.is_some() && self.first_pass.omitted.contains(&child.stateless.id) {
             Phase::Held
         } else {
             Phase::Active
@@ -144,7 +147,7 @@ impl<'a> Merge<'a> {
     fn pauses(&self, child: &IndexedChild) -> bool {
         self.options.paused
             && !child.is_paused_or_ended
-            && child.entity.as_ref().is_some_and(|it| it.has_outbox)
+            && child.entity.as_ref().is_some_and(|entity| entity.has_outbox)
     }
 
     async fn load(&self, batch: &[usize]) -> Result<Vec<Loaded<'a>>, SnapshotError> {
@@ -157,10 +160,11 @@ impl<'a> Merge<'a> {
     /// Reads the records of the children, and decides what to write.
     async fn plan(&mut self, children: Vec<Loaded<'a>>) -> Result<Vec<Planned<'a>>, SnapshotError> {
         let member = &self.target.member;
-        let ids: Vec<_> = children.iter().map(|it| it.saved.id.clone()).collect();
+        let ids: Vec<_> = children.iter().map(|child| child.saved.id.clone()).collect();
         let stored = self.target.get_children(&ids).await?;
         let held: Vec<_> =
             member.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
+
         let now = member.clock().now().wall;
         let mut planned = Vec::with_capacity(children.len());
         for ((mut child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
@@ -203,14 +207,19 @@ impl<'a> Merge<'a> {
         let children = self.load(batch).await?;
         let planned = self.plan(children).await?;
         let (absent, known): (Vec<_>, Vec<_>) =
-            planned.into_iter().partition(|it| it.stored.spec.is_none());
+            planned.into_iter().partition(|planned| planned.stored.spec.is_none());
+
         let omitted = known.into_iter().filter(Planned::has_writes);
         if !is_mutated("restore holds no entity") {
-            self.first_pass.omitted.extend(omitted.map(|it| it.child.saved.id));
+            self.first_pass.omitted.extend(omitted.map(|planned| planned.child.saved.id));
         }
-        let (ids, states): (Vec<_>, Vec<_>) =
-            absent.into_iter().filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
+
+        let (ids, states): (Vec<_>, Vec<_>) = absent
+            .into_iter()
+            .filter_map(|planned| Some((planned.child.saved.id, planned.plan.state?)))
+            .unzip();
         let stale = self.target.put(&states).await?;
+
         let written = ids.into_iter().zip(&states).filter(|(_, put)| !stale.contains(&put.key));
         self.first_pass.prepared.extend(written.map(|(id, _)| id));
         Ok(())
@@ -224,7 +233,8 @@ impl<'a> Merge<'a> {
     ) -> Result<(), SnapshotError> {
         let member = &self.target.member;
         let children = batch.iter().filter_map(|at| self.children.get(*at));
-        let mut keys: Vec<_> = children.map(|it| spec_key(&it.stateless.id)).collect();
+        let mut keys: Vec<_> = children.map(|child| spec_key(&child.stateless.id)).collect();
+
         for _ in 0..ATTEMPTS {
             let stored = member.retrying(|| member.get_records(keys.clone())).await?;
             let mut puts = Vec::new();
@@ -233,11 +243,13 @@ impl<'a> Merge<'a> {
                 let Some(record) = change(&current) else { continue };
                 puts.push(Put { key, record, expect: Expect::Exactly(current.stamp) });
             }
+
             keys = self.target.put(&puts).await?;
             if keys.is_empty() {
                 return Ok(());
             }
         }
+
         Err(unavailable("the entities keep changing during the restore").into())
     }
 
@@ -254,12 +266,13 @@ impl<'a> Merge<'a> {
                 open.push(child);
             }
         }
+
         for _ in 0..ATTEMPTS {
             if !open.is_empty() {
                 open = self.restore_children(open).await?;
             }
         }
-        self.report.skipped.extend(open.into_iter().map(|it| it.saved.id));
+        self.report.skipped.extend(open.into_iter().map(|child| child.saved.id));
         Ok(())
     }
 
@@ -271,6 +284,7 @@ impl<'a> Merge<'a> {
         let mut others = Vec::new();
         let mut changed = Vec::new();
         let mut again = Vec::new();
+
         for mut planned in self.plan(children).await? {
             let id = &planned.child.saved.id;
             let alarm = self.outline.alarms.get(id).filter(|_| !planned.plan.is_skipped).cloned();
@@ -280,6 +294,7 @@ impl<'a> Merge<'a> {
                 record,
                 expect: Expect::Newer,
             }));
+
             if planned.has_writes() {
                 changed.push(planned);
             } else if planned.plan.is_skipped && planned.stored.spec.is_none() {
@@ -289,10 +304,12 @@ impl<'a> Merge<'a> {
                 self.count_unwritten(&planned);
             }
         }
+
         if !self.options.dry_run {
             self.target.put(&others).await?;
             again.extend(self.write(&mut changed).await?);
         }
+
         for Planned { child, .. } in &changed {
             self.count_restored(child.indexed);
             let paused = self.pauses(child.indexed).then(|| child.saved.id.clone());
@@ -307,16 +324,22 @@ impl<'a> Merge<'a> {
         planned: &mut Vec<Planned<'a>>,
     ) -> Result<Vec<Loaded<'a>>, SnapshotError> {
         let member = &self.target.member;
-        for it in planned.iter().filter(|it| it.exists() && self.pauses(it.child.indexed)) {
-            self.target.pause(&it.child.saved.id).await?;
+        let needs_pause =
+            |planned: &&Planned<'_>| planned.exists() && self.pauses(planned.child.indexed);
+        for existing in planned.iter().filter(needs_pause) {
+            self.target.pause(&existing.child.saved.id).await?;
         }
+
         // A child starts as soon as its spec is written, so its state must be stored first.
-        let states: Vec<_> = planned.iter_mut().filter_map(|it| it.plan.state.take()).collect();
+        let states: Vec<_> =
+            planned.iter_mut().filter_map(|planned| planned.plan.state.take()).collect();
         let mut stale = self.target.put(&states).await?;
+
         let mut specs = Vec::new();
         for Planned { child, stored, plan } in planned.iter_mut() {
             let put = plan.spec.take().filter(|_| !child.saved.has_key_in(&stale));
             let Some(mut put) = put else { continue };
+
             if let Some(spec) = child.saved.runnable_spec() {
                 self.target.adapt(&mut put.record, &spec, stored, self.pauses(child.indexed));
             }
@@ -326,9 +349,11 @@ impl<'a> Merge<'a> {
             specs.push(put);
         }
         stale.extend(self.target.put(&specs).await?);
-        let again = planned.extract_if(.., |it| it.child.saved.has_key_in(&stale));
-        let again = again.map(|it| it.child).collect();
-        let restored = planned.iter().map(|it| it.child.saved.id.clone()).collect();
+
+        let again = planned.extract_if(.., |planned| planned.child.saved.has_key_in(&stale));
+        let again = again.map(|planned| planned.child).collect();
+
+        let restored = planned.iter().map(|planned| planned.child.saved.id.clone()).collect();
         accept_rollbacks(member, restored, self.target.quorum).await?;
         Ok(again)
     }
@@ -337,7 +362,7 @@ impl<'a> Merge<'a> {
         let report = &mut self.report;
         report.restored += 1;
         report.would_restore.extend(self.options.dry_run.then(|| child.stateless.id.clone()));
-        report.pending_effects += child.entity.as_ref().map_or(0, |it| it.effects);
+        report.pending_effects += child.entity.as_ref().map_or(0, |entity| entity.effects);
     }
 
     /// Counts a child that needs no write.

@@ -44,6 +44,7 @@ async fn try_overwrite(
     };
     let id = &child.id;
     let source = Source::Saved(record);
+
     for _ in 0..=CREATIONS {
         let result = if is_dry_run {
             check_replacement(member, id, &source).await
@@ -53,10 +54,12 @@ async fn try_overwrite(
         if !matches!(result, Err(ChildStateError::NotFound { .. })) {
             return result.map(|()| true);
         }
+
         // An ordinary restore would bring back the saved outbox, and leaves a deleted entity alone.
         if !member.handle().is_entity(id).await? {
             return Ok(false);
         }
+
         adapt_state(member, &spec.kind, true, None, NewState::Stored(state.clone()))
             .map_err(|reason| refused(id, reason))?;
         if is_dry_run {
@@ -64,6 +67,7 @@ async fn try_overwrite(
         }
         create_entity(member, &spec).await?;
     }
+
     Err(refused(id, "it keeps finishing before it can be paused; try again"))
 }
 

@@ -19,7 +19,7 @@ impl Target {
         is_whole: bool,
     ) -> Result<(), SnapshotError> {
         let quorum = self.member.read(move |node| {
-            let seals = is_whole && node.quorum_health().is_some_and(|it| it.has_list);
+            let seals = is_whole && node.quorum_health().is_some_and(|health| health.has_list);
             node.restore_quorum().filter(|_| has_quorum_children || seals)
         });
         self.quorum = quorum.await?.filter(|_| !is_mutated("restore needs no quorum"));

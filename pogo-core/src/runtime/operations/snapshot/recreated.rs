@@ -38,9 +38,10 @@ impl Recreated {
 
             let fork = Fork::find(target, planned).await?;
             if fork.is_some() || planned.has_writes() {
-                self.addressed.extend(entity.receivers.iter().filter(|it| *it != id).cloned());
+                self.addressed
+                    .extend(entity.receivers.iter().filter(|receiver| *receiver != id).cloned());
             }
-            self.forks.extend(fork.map(|it| (id.clone(), it)));
+            self.forks.extend(fork.map(|fork| (id.clone(), fork)));
         }
         Ok(())
     }
@@ -82,16 +83,16 @@ impl Fork {
         let member = &target.member;
         let keys = vec![put.key.clone()];
         let existing = member.retrying(|| member.get_records(keys.clone())).await?.pop().flatten();
-        if existing.is_some_and(|it| it.value.is_none() && it.supersedes(&put.record)) {
+        if existing.is_some_and(|record| record.value.is_none() && record.supersedes(&put.record)) {
             return Ok(None);
         }
 
         let id = child.saved.id.clone();
         let subject = member.read(move |node| node.subject(&id)).await?;
-        let is_paused = subject.is_some_and(|it| it.is_paused_by_client);
+        let is_paused = subject.is_some_and(|subject| subject.is_paused_by_client);
 
         let saved = child.saved.state.as_ref().and_then(Entry::read);
-        Ok(saved.map(|it| Self { name: it.history.branch.to_string(), is_paused }))
+        Ok(saved.map(|entry| Self { name: entry.history.branch.to_string(), is_paused }))
     }
 }
 

@@ -153,11 +153,14 @@ pub(super) async fn replace_state(
     source: &Source,
 ) -> Result<ReplacedState, ChildStateError> {
     check_replacement(member, id, source).await?;
+
     let mut hold = Hold { clock: member.clock(), requested: None };
     let result = replace_while_paused(member, id, source, &mut hold).await;
+    // The hold is released after a failure too, so that the child does not stay paused until it expires.
     release(member, id, &hold).await;
+
     let fork = result?;
-    let is_paused = read_subject(member, id).await.is_ok_and(|it| it.is_paused_by_client);
+    let is_paused = read_subject(member, id).await.is_ok_and(|subject| subject.is_paused_by_client);
     Ok(ReplacedState { id: id.clone(), fork, is_paused })
 }
 
@@ -182,18 +185,21 @@ async fn replace_while_paused(
 ) -> Result<Option<String>, ChildStateError> {
     for _ in 0..ATTEMPTS {
         acquire(member, id, hold).await?;
-        let stopped = await_subject(member, id, |it| hold.why_running(it)).await?;
+        let stopped = await_subject(member, id, |subject| hold.why_running(subject)).await?;
+
         // Every live member responds after it has received the pause. One that has just begun a start, or a replacement
         // of its own, has sent that record by then. On gossip, the read of the state is that round trip.
         let has_echoes = stopped.has_central_store && await_barrier(member, &stopped.kind).await?;
         if stopped.every_member.is_some() {
             read_states(member, id, stopped.every_member).await?;
         }
+
         let found = read_states(member, id, stopped.quorum).await?;
         let subject = read_subject(member, id).await?;
         if !hold.owns(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
             continue;
         }
+
         let puts = plan_replacement(member, id, &found, &subject, source)?;
         if store_replacement(member, id, puts, &subject, hold).await? {
             if has_echoes {
@@ -203,6 +209,7 @@ async fn replace_while_paused(
             return Ok(found.name_of_current());
         }
     }
+
     Err(refused(id, "it keeps being resumed, or an instance keeps writing; try again"))
 }
 
@@ -219,6 +226,7 @@ async fn await_barrier(member: &Access, kind: &Kind) -> Result<bool, ChildStateE
         return Ok(false);
     }
     let clock = member.clock();
+
     let deadline = clock.now().mono + BARRIER_TIMEOUT;
     while clock.now().mono < deadline {
         if member.read(move |node| node.has_all_echoes()).await? {
@@ -231,12 +239,14 @@ async fn await_barrier(member: &Access, kind: &Kind) -> Result<bool, ChildStateE
 
 /// Waits for any other replacement, and then holds the child.
 async fn acquire(member: &Access, id: &ChildId, hold: &mut Hold) -> Result<(), ChildStateError> {
-    let subject = await_subject(member, id, |it| hold.why_taken(it)).await?;
+    let subject = await_subject(member, id, |subject| hold.why_taken(subject)).await?;
     if hold.owns(&subject) {
         return Ok(());
     }
+
     let count = member.next_number();
     let number = member.read(move |node| node.hold_number(count)).await?;
+
     // A pause with an unknown outcome is released too.
     hold.requested = Some((number, hold.clock.now().mono));
     let result = request_transition(member, Request::Hold(id.clone(), number)).await;
@@ -279,6 +289,7 @@ async fn store_replacement(
             return Ok(false);
         }
     }
+
     if !subject.has_central_store {
         // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
         read_states(member, id, subject.every_member).await.map_err(failed)?;
@@ -303,6 +314,7 @@ async fn await_subject(
 ) -> Result<Subject, ChildStateError> {
     let clock = member.clock();
     let began = clock.now().mono;
+
     loop {
         let subject = read_subject(member, id).await?;
         let reason = match &subject.obstacle {
@@ -311,10 +323,12 @@ async fn await_subject(
             None => why_wait(&subject),
         };
         let Some(reason) = reason else { return Ok(subject) };
+
         let waited = clock.now().mono.since(began);
         if waited >= STEP_TIMEOUT {
             return Err(refused(id, format!("timed out after {STEP_TIMEOUT:?}: {reason}")));
         }
+
         let interval = (waited / 4).clamp(STOP_INTERVAL, RETRY_INTERVAL);
         member.sleep(interval).await?;
     }
@@ -332,7 +346,9 @@ fn plan_replacement(
         subject.is_entity || (member.kinds().code(kind).is_none() && found.is_of_entity());
     let adapt =
         |current: Option<Bytes>, new| adapt_state(member, kind, is_entity, current.as_deref(), new);
-    found.replace(source, is_entity, member.clock().now().wall, adapt).map_err(|it| refused(id, it))
+    found
+        .replace(source, is_entity, member.clock().now().wall, adapt)
+        .map_err(|reason| refused(id, reason))
 }
 
 /// Returns the state to store in place of `current`, or the reason why `new` is not acceptable.
@@ -344,21 +360,23 @@ pub(in crate::runtime::operations) fn adapt_state(
     new: NewState,
 ) -> Result<Bytes, String> {
     let code = member.kinds().code(kind);
-    let settings = code.as_ref().and_then(|it| it.entity_settings());
+    let settings = code.as_ref().and_then(|code| code.entity_settings());
     let (edit, mut state) = match new {
-        NewState::Given(state) => (settings.and_then(|it| it.set_state), state),
-        NewState::Stored(state) => (settings.and_then(|it| it.restore_state), state),
+        NewState::Given(state) => (settings.and_then(|settings| settings.set_state), state),
+        NewState::Stored(state) => (settings.and_then(|settings| settings.restore_state), state),
     };
+
     if let Some(edit) = edit {
         state = edit(current, &state)?.into();
     } else if is_entity {
         return Err(format!(
             "this member does not run the kind {kind:?}: send the request to a member that does, with release 0.5.0 or later"
         ));
-    } else if let Some(Err(error)) = code.map(|it| it.check_state(&state)) {
+    } else if let Some(Err(error)) = code.map(|code| code.check_state(&state)) {
         return Err(format!("the kind {kind:?} cannot decode the new state: {error}"));
     }
-    let limit = member.capabilities().map_or(STATE_BYTES, |it| it.max_value_bytes);
+
+    let limit = member.capabilities().map_or(STATE_BYTES, |backend| backend.max_value_bytes);
     let limit = limit.min(STATE_BYTES);
     match state.len() {
         len if len > limit => {

@@ -204,7 +204,7 @@ impl<B> Supervisor<B> {
     ) -> Result<RestoreReport, SnapshotError> {
         let member = &self.access();
         let index: Vec<_> =
-            snapshot.children.iter().map(|it| IndexedChild::new(it, None)).collect();
+            snapshot.children.iter().map(|child| IndexedChild::new(child, None)).collect();
         let rows = snapshot.rows.iter().cloned().map(Slot::InMemory).collect();
         restore(member, snapshot, (index, rows), Source::MEMORY, options, progress).await
     }
@@ -325,6 +325,7 @@ async fn restore_outline(
     if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
         member.retrying(|| restore_epoch(member, epoch, target)).await?;
     }
+
     let forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
     if !options.dry_run {
         for (set, record) in &outline.sets {
@@ -348,11 +349,14 @@ async fn restore_epoch(
     if saved.counter.is_some() && member.token_epoch(0).await? == Some(saved) {
         return Ok(());
     }
+
     if saved.number >= LARGEST_EPOCH {
         let what = "a fencing epoch above that of the snapshot";
         return Err(MembershipError::Unsupported { backend: "the backend", what }.into());
     }
-    if member.token_epoch(saved.number + 1).await?.is_none_or(|it| it.number <= saved.number) {
+
+    let current = member.token_epoch(saved.number + 1).await?;
+    if current.is_none_or(|epoch| epoch.number <= saved.number) {
         return Err(unavailable("this member has not rejoined with the new fencing epoch").into());
     }
     Ok(())

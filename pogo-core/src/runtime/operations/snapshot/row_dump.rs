@@ -44,7 +44,7 @@ impl DumpedRows {
         homes: Vec<Home>,
         rows: Vec<(RowHead, Contents)>,
     ) -> io::Result<()> {
-        self.counts.extend(homes.into_iter().map(|it| (it.kind, 0)));
+        self.counts.extend(homes.into_iter().map(|home| (home.kind, 0)));
 
         for (head, Contents { value, notes }) in rows {
             let notes = Notes::read(head.status, &notes);

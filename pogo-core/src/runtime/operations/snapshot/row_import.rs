@@ -53,11 +53,12 @@ impl Import<'_> {
 
         for chunk in targets.chunks.iter().filter(|_| !targets.homes.is_empty()) {
             let rows = source.rows(chunk.clone()).await?.into_iter().map(|(row, _)| row);
-            self.restore(rows.filter(|it| targets.homes.contains_key(it.kind())).collect()).await?;
+            let sharded = rows.filter(|row| targets.homes.contains_key(row.kind()));
+            self.restore(sharded.collect()).await?;
             progress(self.report);
         }
 
-        for batch in batches(&targets.children, |it| it.has_state) {
+        for batch in batches(&targets.children, |child| child.has_state) {
             let mut rows = Vec::new();
             for (indexed, child) in batch.iter().zip(source.children(batch.to_vec()).await?) {
                 match SavedRow::of_child(&child) {
@@ -101,7 +102,7 @@ impl Import<'_> {
         rows: &mut Vec<SavedRow>,
     ) -> Result<Vec<SavedRow>, SnapshotError> {
         let member = self.member;
-        let ids: Vec<_> = rows.iter().take(PAGE_ROWS as usize).map(|it| it.id.clone()).collect();
+        let ids: Vec<_> = rows.iter().take(PAGE_ROWS as usize).map(|row| row.id.clone()).collect();
         let load = || member.load_rows(RowRequest::Load { ids: ids.clone(), confirm: false });
 
         // A dry run has not created the homes.
@@ -156,7 +157,8 @@ impl Import<'_> {
             return Err(unavailable("another command has finished or abandoned the restore").into());
         }
 
-        let checkpoint = found.contents.as_ref().map(|it| &it.value).filter(|it| !it.is_empty());
+        let value = found.contents.as_ref().map(|contents| &contents.value);
+        let checkpoint = value.filter(|value| !value.is_empty());
         match checkpoint {
             Some(checkpoint) if *checkpoint == saved.checkpoint => self.report.unchanged += 1,
             Some(_) => {

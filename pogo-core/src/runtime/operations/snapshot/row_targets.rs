@@ -71,7 +71,7 @@ impl RowTargets {
 
         let mut new_homes = Vec::new();
         for saved in
-            outline.homes.iter().filter(|saved| homes.iter().all(|it| it.kind != saved.kind))
+            outline.homes.iter().filter(|saved| homes.iter().all(|home| home.kind != saved.kind))
         {
             if let Some(shards) = member.homes().new_count()
                 && !is_used(member, &saved.kind).await?
@@ -86,17 +86,20 @@ impl RowTargets {
         }
         homes.extend(new_homes.iter().cloned());
 
-        let is_row = |id: &ChildId| homes.iter().any(|it| it.kind.as_str() == kind_of(id));
+        let is_row = |id: &ChildId| homes.iter().any(|home| home.kind.as_str() == kind_of(id));
         let (converted, mut children): (Vec<_>, Vec<_>) =
-            children.into_iter().partition(|it| is_row(&it.stateless.id));
+            children.into_iter().partition(|child| is_row(&child.stateless.id));
 
-        let kinds: BTreeSet<_> = converted.iter().map(|it| kind_of(&it.stateless.id)).collect();
-        homes.retain(|it| kinds.contains(it.kind.as_str()) || saved_rows(outline, &it.kind) > 0);
-        let count =
-            converted.len() + homes.iter().map(|it| saved_rows(outline, &it.kind)).sum::<usize>();
+        let kinds: BTreeSet<_> =
+            converted.iter().map(|child| kind_of(&child.stateless.id)).collect();
+        homes.retain(|home| {
+            kinds.contains(home.kind.as_str()) || saved_rows(outline, &home.kind) > 0
+        });
+        let count = converted.len()
+            + homes.iter().map(|home| saved_rows(outline, &home.kind)).sum::<usize>();
 
         let mut targets = Self {
-            homes: homes.into_iter().map(|it| (it.kind.clone(), it)).collect(),
+            homes: homes.into_iter().map(|home| (home.kind.clone(), home)).collect(),
             new_homes,
             chunks,
             children: converted,
@@ -121,7 +124,7 @@ impl RowTargets {
     fn check_kinds(&self) -> Result<(), SnapshotError> {
         let is_foreign = |child: &&IndexedChild| {
             let spec = child.stateless.runnable_spec();
-            spec.is_some_and(|it| it.kind.as_str() != kind_of(&it.id))
+            spec.is_some_and(|spec| spec.kind.as_str() != kind_of(&spec.id))
         };
 
         let mut foreign = self.children.iter().filter(is_foreign);
@@ -142,7 +145,7 @@ impl RowTargets {
 
         // A closed kind has only the rows of an earlier attempt, or those that a loss of data has left.
         let closed = closed_kinds(member).await?;
-        for kind in self.homes.keys().filter(|it| !closed.contains(it)) {
+        for kind in self.homes.keys().filter(|kind| !closed.contains(kind)) {
             let query = PageQuery { with_values: false, ..PageQuery::new(kind.clone(), 1) };
 
             if !member.retrying(|| member.page_rows(query.clone())).await?.is_empty() {
@@ -164,17 +167,20 @@ impl RowTargets {
         source: &Source,
     ) -> Result<Vec<IndexedChild>, SnapshotError> {
         let unsharded: Vec<_> =
-            saved.iter().filter(|it| !self.homes.contains_key(&it.kind)).collect();
+            saved.iter().filter(|home| !self.homes.contains_key(&home.kind)).collect();
         let mut children = Vec::new();
 
         for chunk in self.chunks.iter().filter(|_| !unsharded.is_empty()) {
             for (row, location) in source.rows(chunk.clone()).await? {
-                let Some(home) = unsharded.iter().find(|it| it.kind.as_str() == row.kind()) else {
+                let Some(home) = unsharded.iter().find(|home| home.kind.as_str() == row.kind())
+                else {
                     continue;
                 };
 
-                let settings = member.kinds().code(&home.kind).and_then(|it| it.entity_settings());
-                let configured = settings.and_then(|it| it.spec(row.id.clone(), &home.kind));
+                let settings =
+                    member.kinds().code(&home.kind).and_then(|code| code.entity_settings());
+                let configured =
+                    settings.and_then(|settings| settings.spec(row.id.clone(), &home.kind));
                 let spec = configured.unwrap_or_else(|| home.spec_of(row.id.clone()));
 
                 let Some(child) = row.to_child(spec, home.saved_at) else {
@@ -195,7 +201,7 @@ impl RowTargets {
 
         if !self.new_homes.is_empty() {
             let stored = member.put_homes(&self.new_homes).await?;
-            if let Some(home) = self.new_homes.iter().find(|it| !stored.contains(it)) {
+            if let Some(home) = self.new_homes.iter().find(|home| !stored.contains(home)) {
                 return Err(refusal(
                     &home.kind,
                     self.count,
@@ -212,7 +218,7 @@ impl RowTargets {
 }
 
 fn saved_rows(outline: &ClusterSnapshot, kind: &Kind) -> usize {
-    outline.homes.iter().find(|it| it.kind == *kind).map_or(0, |it| it.rows)
+    outline.homes.iter().find(|home| home.kind == *kind).map_or(0, |home| home.rows)
 }
 
 /// Returns whether a kind without a home has members or children.
@@ -228,7 +234,7 @@ async fn closed_kinds(member: &Access) -> Result<Vec<Kind>, AccessError> {
     }
 
     let kinds = member.retrying(|| read_census(member)).await?.into_iter();
-    Ok(kinds.filter(|it| it.is_closed).map(|it| it.home.kind).collect())
+    Ok(kinds.filter(|census| census.is_closed).map(|census| census.home.kind).collect())
 }
 
 /// Keeps the entities of these kinds from running, in addition to those that are closed already.

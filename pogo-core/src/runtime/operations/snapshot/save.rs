@@ -61,6 +61,7 @@ impl<B> Supervisor<B> {
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
         let member = &self.access();
         let mut snapshot = new_outline(member).await?;
+
         let why_inexact = match Dump::read(member, &mut snapshot, false).await? {
             Ok(mut dump) => {
                 while let Some(batch) = dump.next_batch().await? {
@@ -76,6 +77,7 @@ impl<B> Supervisor<B> {
                 Some(reason)
             }
         };
+
         add_alarms(member, &mut snapshot).await?;
         snapshot.epoch = read_epoch(member).await?;
         set_origin(member, &mut snapshot, why_inexact);
@@ -92,8 +94,9 @@ async fn add_each_child(
     for batch in batches(&listed, |(_, has_state)| *has_state) {
         let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
         let stored = member.retrying(|| member.get_children(&ids)).await?;
+
         let children = ids.into_iter().zip(stored);
-        snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
+        snapshot.children.extend(children.filter_map(|(id, records)| SavedChild::new(id, records)));
     }
     Ok(())
 }
@@ -106,7 +109,7 @@ pub(super) fn set_origin(
     let is_partial = snapshot.coverage == Coverage::DuringRestore;
     let why_inexact = is_partial.then(|| DURING_RESTORE.to_owned()).or(why_inexact);
 
-    let scope = member.scope().map(|it| it.as_str().to_owned());
+    let scope = member.scope().map(|scope| scope.as_str().to_owned());
     snapshot.origin = Some(Origin { scope, why_inexact });
 }
 
@@ -156,7 +159,7 @@ pub(super) async fn list_children(
     }
 
     let after = read_marker(member).await?;
-    if after != before || after.is_some_and(|it| it.value.is_some()) {
+    if after != before || after.is_some_and(|marker| marker.value.is_some()) {
         outline.coverage = Coverage::DuringRestore;
     }
 
@@ -167,7 +170,7 @@ pub(super) async fn list_children(
         member.retrying(|| member.get_records(keys.clone())).await?
     };
     outline.cordons =
-        names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
+        names.into_iter().zip(records).filter_map(|(name, record)| Some((name, record?))).collect();
     outline.sets = sets;
     Ok(listed)
 }
@@ -190,14 +193,15 @@ pub(super) async fn read_epoch(member: &Access) -> Result<Option<TokenEpoch>, Ac
     if member.retrying(|| member.check_synced()).await?.claims != Guarantee::None {
         return member.retrying(|| member.token_epoch(0)).await;
     }
+
     let carried = member.retrying(|| member.get_records(vec![epoch_key()])).await?.pop().flatten();
-    Ok(carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None }))
+    Ok(carried.map(|record| TokenEpoch { number: record.stamp.version.hlc, counter: None }))
 }
 
 impl ClusterSnapshot {
     /// Returns the records of one child, so that the simulator can check a restore.
     #[doc(hidden)]
     pub fn saved_child(&self, id: &ChildId) -> Option<&SavedChild> {
-        self.children.iter().find(|it| it.id == *id)
+        self.children.iter().find(|child| child.id == *id)
     }
 }

@@ -65,19 +65,20 @@ impl StateScan {
 
             // A member that is still joining would list too few children, and know no shards.
             let mut sharded = self.member.sharded_kinds().await?.into_iter();
-            if let Some(kind) = sharded.find(|it| it.as_str() == self.kind) {
+            if let Some(kind) = sharded.find(|kind| kind.as_str() == self.kind) {
                 return self.next_rows(kind).await.map(Some);
             }
 
             // A sharded kind has no children, and its shards may not have reached this member.
             if self.member.handle().children_page(&self.prefix, None, 1).await?.is_empty() {
                 let homes = self.member.stored_homes().await?;
-                if let Some(home) = homes.into_iter().find(|it| it.kind.as_str() == self.kind) {
+                if let Some(home) = homes.into_iter().find(|home| home.kind.as_str() == self.kind) {
                     return self.next_rows(home.kind).await.map(Some);
                 }
             }
             self.list_page().await?;
         }
+
         let ids: Vec<_> = self.unread.iter().take(STATEFUL_BATCH).cloned().collect();
         let read = || read_latest_states(&self.member, &ids);
         let mut children = self.member.retrying(read).await?;
@@ -85,6 +86,7 @@ impl StateScan {
             // A child that was stopped and created again during the read looks as if it had lost its state.
             children = self.member.retrying(read).await?;
         }
+
         self.unread.drain(..ids.len());
         Ok(Some(children))
     }
@@ -101,9 +103,10 @@ impl StateScan {
         let page =
             self.member.handle().children_page(&self.prefix, self.after.as_ref(), PAGE).await?;
         self.is_last_page = page.len() < PAGE;
-        self.after = page.last().map(|it| it.id.clone());
-        let of_kind = page.into_iter().filter(|it| it.kind.as_str() == self.kind);
-        self.unread = of_kind.map(|it| it.id).collect();
+        self.after = page.last().map(|child| child.id.clone());
+
+        let of_kind = page.into_iter().filter(|child| child.kind.as_str() == self.kind);
+        self.unread = of_kind.map(|child| child.id).collect();
         Ok(())
     }
 }
@@ -115,12 +118,14 @@ async fn read_latest_states(
     if ids.is_empty() {
         return Ok(Vec::new());
     }
+
     member.check_synced().await?;
     let listed = ids.to_vec();
     let queries =
         member.read(move |node| listed.iter().map(|id| node.state_query(id)).collect::<Vec<_>>());
     let queries = queries.await?;
     let records = member.get_children(ids).await?;
+
     let mut children = Vec::new();
     for ((id, query), stored) in ids.iter().zip(queries).zip(records) {
         let Some(query) = query else { continue };

@@ -25,7 +25,7 @@ impl ClusterSnapshot {
         let chunks = mem::take(&mut self.rows).into_iter().map(Ok);
         self.rows = self.select_rows(chunks, select).unwrap_or_default();
 
-        self.keep_only(&self.children.iter().map(|it| it.id.clone()).collect());
+        self.keep_only(&self.children.iter().map(|child| child.id.clone()).collect());
         self
     }
 
@@ -61,7 +61,7 @@ impl ClusterSnapshot {
             selected.extend((!kept.is_empty()).then(|| Bytes::from(kept)));
         }
 
-        self.homes.retain(|it| it.rows > 0);
+        self.homes.retain(|home| home.rows > 0);
         Ok(selected)
     }
 
@@ -84,7 +84,8 @@ impl<R> SnapshotFile<R> {
     /// the result reports an error of that.
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
-        self.children.retain(|it| select(&it.stateless.id, it.stateless.runnable_spec().as_ref()));
+        self.children
+            .retain(|child| select(&child.stateless.id, child.stateless.runnable_spec().as_ref()));
 
         let chunks = mem::take(&mut self.rows).into_iter();
         let chunks = chunks.map(|chunk| (self.read_chunk)(chunk, &mut self.source));
@@ -93,7 +94,8 @@ impl<R> SnapshotFile<R> {
             Err(error) => self.failure = Some(error),
         }
 
-        self.outline.keep_only(&self.children.iter().map(|it| it.stateless.id.clone()).collect());
+        let selected = self.children.iter().map(|child| child.stateless.id.clone()).collect();
+        self.outline.keep_only(&selected);
         self
     }
 }

@@ -39,7 +39,7 @@ impl Source {
         &self,
         indexed: Vec<IndexedChild>,
     ) -> Result<Vec<SavedChild>, SnapshotError> {
-        self.read(move |mut file| indexed.iter().map(|it| it.load(&mut file)).collect()).await
+        self.read(move |mut file| indexed.iter().map(|child| child.load(&mut file)).collect()).await
     }
 
     /// Returns the rows of a chunk, each with its location if it is in the file.

@@ -87,7 +87,7 @@ impl Spool {
             None => slot.read(&mut io::empty()),
         };
 
-        let load_all = move || slots.into_iter().map(|it| it.map(&load).transpose()).collect();
+        let load_all = move || slots.into_iter().map(|slot| slot.map(&load).transpose()).collect();
         if self.file.is_some() { blocking(load_all).await } else { load_all() }
     }
 }

@@ -135,10 +135,12 @@ impl<B> Supervisor<B> {
             StateChoice::Current => FoundStates::keep_current,
             StateChoice::Empty => FoundStates::start_empty,
         };
+
         check_members(member, id).await?;
         for _ in 0..ATTEMPTS {
             let found = read_states(member, id, None).await?;
-            let puts = plan(&found, self.clock().now().wall).map_err(|it| refused(id, it))?;
+            let puts =
+                plan(&found, self.clock().now().wall).map_err(|reason| refused(id, reason))?;
             if put_in_order(member, puts, None).await? {
                 return Ok(());
             }
@@ -161,9 +163,10 @@ pub(super) async fn shard_once_synced(
 /// Checks that every live member respects an operator's choice.
 pub(super) async fn check_members(member: &Access, id: &ChildId) -> Result<(), ChildStateError> {
     let members = member.handle().members().await?;
-    let Some(old) = members.iter().find(|it| !it.supports(Feature::StateHistory)) else {
+    let Some(old) = members.iter().find(|peer| !peer.supports(Feature::StateHistory)) else {
         return Ok(());
     };
+
     let name = &old.id.name;
     Err(refused(
         id,
@@ -199,6 +202,7 @@ pub(super) async fn accept_rollbacks(
 ) -> Result<(), SnapshotError> {
     let queries = member
         .read(move |node| ids.iter().filter_map(|id| node.rollback_query(id)).collect::<Vec<_>>());
+
     for query in queries.await? {
         let records = member.retrying(|| member.get_records(query.keys())).await?;
         let put = query.found(records).accept_rollback();
@@ -217,9 +221,11 @@ pub(super) async fn read_states(
     if let Some(reason) = member.handle().why_not_in_view(id).await? {
         return Err(ChildStateError::Backend(unavailable(&reason)));
     }
+
     let child = id.clone();
     let query = member.read(move |node| node.state_query(&child)).await?;
     let query = query.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })?;
+
     if let Some(size) = quorum {
         // This brings the records to the local replica, which the next read includes.
         let read = || member.read_records(MembershipRequest::GetFromQuorum(query.keys(), size));

@@ -73,22 +73,23 @@ impl<B> Supervisor<B> {
         let dump = Dump::read(member, &mut outline, true).await?;
         add_alarms(member, &mut outline).await?;
         outline.epoch = read_epoch(member).await?;
+
         let chunks = dump.as_ref().map_or(0, Dump::chunks);
         let (count, children) = match dump {
             Ok(dump) => (dump.count, Children::Dumped(Box::new(dump))),
             Err(reason) => {
                 let listed = list_stored_children(member, &mut outline, &reason).await?;
-                let batches = batches(&listed, |it| it.has_state).into_iter().map(Vec::from);
+                let batches = batches(&listed, |child| child.has_state).into_iter().map(Vec::from);
                 (listed.len(), Children::Listed { batches: batches.collect(), reason })
             }
         };
+
         let (encoder, header) = Encoder::begin(&outline, chunks);
-        let (header, count) = (Some(header), Some(count));
         Ok(SnapshotStream {
             member: member.clone(),
             outline,
-            header,
-            count,
+            header: Some(header),
+            count: Some(count),
             children,
             encoder: Some(encoder),
         })
@@ -102,12 +103,14 @@ async fn list_stored_children(
 ) -> Result<Vec<ListedChild>, SnapshotError> {
     let known = list_children(member, outline, why_inexact).await?;
     let mut listed = Vec::with_capacity(known.len());
+
     for batch in known.chunks(BATCH) {
         let mut keys = Vec::with_capacity(batch.len());
         for (id, _) in batch {
             let [_, spec_key] = SavedChild::keys(id);
             keys.push(spec_key);
         }
+
         let specs = member.retrying(|| member.get_records(keys.clone())).await?;
         for ((id, has_state), spec) in batch.iter().zip(specs) {
             let Some(spec) = spec else { continue };
@@ -155,20 +158,22 @@ impl SnapshotStream {
             }
             return Ok(Some(chunk.into()));
         }
+
         let why_inexact = match &self.children {
             Children::Dumped(dump) => dump.obstacle.clone(),
             Children::Listed { reason, .. } => {
                 // The saved states may contain tokens of a later epoch than the one in the head.
                 let epoch = read_epoch(&self.member).await?;
-                if epoch.map(|it| it.number) > self.outline.epoch.map(|it| it.number) {
+                if epoch.map(|epoch| epoch.number) > self.outline.epoch.map(|epoch| epoch.number) {
                     return Err(unavailable("the fencing epoch rose during the save").into());
                 }
                 add_alarms(&self.member, &mut self.outline).await?;
                 Some(reason.clone())
             }
         };
+
         set_origin(&self.member, &mut self.outline, why_inexact);
-        Ok(self.encoder.take().map(|it| it.finish(&self.outline).into()))
+        Ok(self.encoder.take().map(|encoder| encoder.finish(&self.outline).into()))
     }
 }
 
@@ -193,13 +198,15 @@ async fn read_batch(
     member: &Access,
     batch: &[ListedChild],
 ) -> Result<Vec<SavedChild>, SnapshotError> {
-    let ids: Vec<_> = batch.iter().map(|it| it.id.clone()).collect();
+    let ids: Vec<_> = batch.iter().map(|child| child.id.clone()).collect();
     let stored = member.retrying(|| member.get_children(&ids)).await?;
+
     let children = batch.iter().zip(stored).filter_map(|(listed, Stored { state, spec })| {
         let spec = spec.or_else(|| listed.ended.clone());
         SavedChild::new(listed.id.clone(), Stored { state, spec })
     });
     let children: Vec<_> = children.collect();
+
     if children.len() != batch.len() {
         return Err(unavailable("the records of a child disappeared during the save").into());
     }

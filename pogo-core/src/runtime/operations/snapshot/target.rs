@@ -41,17 +41,19 @@ impl Target {
         children: &[IndexedChild],
     ) -> Result<Self, SnapshotError> {
         let capabilities = member.retrying(|| member.check_synced()).await?;
+
         let mut kinds = entity_kinds(children);
         let code = member.kinds().clone();
         let modes = member.read(move |node| {
             kinds.extend(node.entity_kinds());
             let with_mode = |kind: Kind| {
-                let own = code.code(&kind).and_then(|it| it.entity_settings());
-                let mode = node.mode_of_kind(&kind, own.map(|it| it.mode(&kind)));
+                let own = code.code(&kind).and_then(|code| code.entity_settings());
+                let mode = node.mode_of_kind(&kind, own.map(|settings| settings.mode(&kind)));
                 (kind, mode)
             };
             (kinds.into_iter().map(with_mode).collect(), node.singleton_mode())
         });
+
         let (modes, singleton_mode) = modes.await?;
         Ok(Self { member, capabilities, quorum: None, modes, singleton_mode })
     }
@@ -75,7 +77,7 @@ impl Target {
     /// Returns the scope of `snapshot` if it is known to differ from this one.
     pub(super) fn other_scope<'a>(&self, snapshot: &'a ClusterSnapshot) -> Option<&'a str> {
         let own = self.member.scope()?;
-        snapshot.scope().filter(|it| *it != own.as_str())
+        snapshot.scope().filter(|saved| *saved != own.as_str())
     }
 
     /// Refuses entities from the scope `saved` if no member runs any of their kinds. Their service would not find them.
@@ -85,15 +87,16 @@ impl Target {
         children: &[IndexedChild],
         rows: &RowTargets,
     ) -> Result<(), SnapshotError> {
-        let entities = children.iter().filter(|it| it.entity.is_some());
+        let entities = children.iter().filter(|child| child.entity.is_some());
         let count = entities.clone().count() + rows.count;
         let row_prefixes = rows.homes.keys().flat_map(|kind| ChildId::new(format!("{kind}/")));
-        let first = entities.map(|it| it.stateless.id.clone()).chain(row_prefixes).next();
+        let first = entities.map(|child| child.stateless.id.clone()).chain(row_prefixes).next();
         let Some(id) = first else { return Ok(()) };
 
         let mut kinds = entity_kinds(children);
         kinds.extend(rows.homes.keys().flat_map(|kind| shard::shard_kind(kind.as_str())));
-        if self.member.read(move |node| kinds.iter().any(|it| node.is_kind_offered(it))).await? {
+        if self.member.read(move |node| kinds.iter().any(|kind| node.is_kind_offered(kind))).await?
+        {
             return Ok(());
         }
 
@@ -113,6 +116,7 @@ impl Target {
     ) -> Result<bool, SnapshotError> {
         let mut has_quorum_children = false;
         let mut refusals = Vec::new();
+
         for batch in children.chunks(BATCH) {
             let mut specs = Vec::new();
             for IndexedChild { stateless: child, largest_value, .. } in batch {
@@ -128,6 +132,7 @@ impl Target {
                     }
                 }
             }
+
             let check = move |node: Inspect<'_>| {
                 let needs_quorum = specs.iter().any(|spec| node.stores_on_quorum(spec));
                 let refused = specs.into_iter().filter_map(|spec| refusal(node, spec, options));
@@ -137,6 +142,7 @@ impl Target {
             refusals.extend(refused);
             has_quorum_children |= needs_quorum;
         }
+
         let count = refusals.len();
         let first = refusals.into_iter().min();
         first.map_or(Ok(has_quorum_children), |(id, reason)| {
@@ -175,13 +181,15 @@ impl Target {
         mode: Option<Exclusivity>,
         stored: &Stored,
     ) -> Option<Exclusivity> {
-        if mode.is_some_and(|it| it != Exclusivity::Singleton) {
+        if mode.is_some_and(|mode| mode != Exclusivity::Singleton) {
             return mode;
         }
 
         // Only R39 can safely change the mode of a child that exists.
         let current = stored.spec.as_ref().and_then(live_spec);
-        if let Some(current) = current.filter(|it| it.exclusivity == mode && it.kind == spec.kind) {
+        if let Some(current) =
+            current.filter(|current| current.exclusivity == mode && current.kind == spec.kind)
+        {
             return current.resolved_exclusivity();
         }
 
@@ -200,6 +208,7 @@ impl Target {
         let saved = spec.exclusivity;
         let of_kind = self.modes.get(&spec.kind).filter(|_| on_demand_spec(record).is_some());
         let Some(of_kind) = of_kind else { return saved };
+
         // Only R39 can safely change the mode of an entity that exists.
         if let Some(current) = current.and_then(on_demand_spec) {
             return current.exclusivity;
@@ -214,10 +223,11 @@ impl Target {
         saved: Option<Exclusivity>,
         of_kind: Option<Exclusivity>,
     ) -> Option<Exclusivity> {
-        match self.member.kinds().code(&spec.kind).and_then(|it| it.entity_settings()) {
+        match self.member.kinds().code(&spec.kind).and_then(|code| code.entity_settings()) {
             Some(settings) => {
                 let configured = settings.spec(spec.id.clone(), &spec.kind);
-                let mode = configured.map_or(saved, |it| it.exclusivity.or(of_kind));
+                let mode =
+                    configured.map_or(saved, |configured| configured.exclusivity.or(of_kind));
                 let is_still_singleton =
                     spec.is_singleton() && mode.is_some() && mode == self.singleton_mode;
                 if is_still_singleton { saved } else { mode }
@@ -236,7 +246,7 @@ impl Target {
 }
 
 fn entity_kinds(children: &[IndexedChild]) -> BTreeSet<Kind> {
-    children.iter().filter_map(|it| Some(it.entity.as_ref()?.kind.clone())).collect()
+    children.iter().filter_map(|child| Some(child.entity.as_ref()?.kind.clone())).collect()
 }
 
 /// Returns a child's id and the reason why the cluster cannot run it, if there is one.
