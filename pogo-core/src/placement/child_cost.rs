@@ -5,9 +5,11 @@ use std::num::NonZeroU16;
 use crate::spec::{ChildSpec, Labels};
 
 /// The label that holds the [cost](ChildSpec::cost) of a child, as a decimal number.
+#[doc(hidden)]
 pub const COST_LABEL: &str = "pogo.cost";
 
 /// Returns the cost of a child with these labels. A missing or invalid value counts as 1.
+#[doc(hidden)]
 pub fn cost_in(labels: &Labels) -> u16 {
     let cost = labels.get(COST_LABEL).and_then(|text| text.parse().ok());
     cost.map_or(1, NonZeroU16::get)

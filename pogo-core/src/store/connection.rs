@@ -82,6 +82,7 @@ impl<C> Link<C> {
     }
 
     /// Returns the age of the latest connection, unless it is the session's first.
+    #[doc(hidden)]
     pub fn since_reconnect(&self) -> Option<Duration> {
         lock(&self.reconnected_at).map(|at| at.elapsed())
     }
@@ -194,6 +195,7 @@ impl Outage {
 
     /// Returns whether to log a failed attempt. That applies to the first of an outage, and to a changed reason if it is
     /// permanent or a minute has passed.
+    #[doc(hidden)]
     pub fn should_log(&mut self, reason: &str, is_permanent: bool) -> bool {
         self.log.admits(reason, is_permanent)
     }

@@ -17,6 +17,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the load that the load bound counts for each member. The result is empty without a bound.
+    #[doc(hidden)]
     pub fn member_loads(&self) -> BTreeMap<MemberName, usize> {
         let balance = self.node().balance();
         let ids = self.node().members.iter().map(|member| &member.info.id);
