@@ -230,7 +230,7 @@ impl fmt::Debug for StartError {
 fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
     if claims == Guarantee::None {
         return format!(
-            "strict children need locks, which {backend} lacks: use quorum mode, etcd or PostgreSQL"
+            "strict children need locks, which {backend} lacks (claims: {claims}): use quorum mode, etcd or PostgreSQL"
         );
     }
 
