@@ -30,6 +30,7 @@ mod keys;
 mod life_cycle;
 #[cfg(test)]
 mod logging;
+#[cfg(test)]
 mod losses;
 #[cfg(test)]
 mod messages;

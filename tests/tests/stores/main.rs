@@ -77,6 +77,7 @@ mod hung_disk;
 mod idle;
 #[cfg(test)]
 mod jobs;
+#[cfg(test)]
 mod lost_members;
 mod lost_renewal;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::fixture::SECOND;
 
-const TOTAL: i64 = OPENING * ACCOUNTS as i64;
+const TOTAL: i64 = OPENING * (ACCOUNTS as u64).cast_signed();
 
 /// The files of `pogo snapshot save`.
 #[derive(Default)]

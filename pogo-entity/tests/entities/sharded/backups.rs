@@ -110,7 +110,8 @@ fn cancel_restore(bank: &mut Bank, snapshot: &ClusterSnapshot, mut steps: usize)
             steps -= 1;
             match restore.as_mut().poll(cx) {
                 Poll::Pending if steps > 0 => Poll::Pending,
-                poll => Poll::Ready(poll.is_ready()),
+                Poll::Pending => Poll::Ready(false),
+                Poll::Ready(_) => Poll::Ready(true),
             }
         })
         .await

@@ -18,7 +18,7 @@ use crate::{
 const JOINED: &str = "listening for calls";
 const EXPELLED: &str = "expelled a member";
 const ANSWERED: &str = "it has answered through the store";
-const HOLDS_CLAIM: &str = "it holds the claim";
+const HOLDS_CLAIM: &str = "it runs a singleton";
 /// The duration of a fault that leads to no verdict, and of the pause before it is repeated.
 const ATTEMPT: Duration = Duration::from_secs(5);
 

@@ -199,6 +199,7 @@ impl Child {
     }
 
     /// Returns whether the backend has gone back to an ancestor of a lost checkpoint, and no operator has accepted that.
+    #[cfg(feature = "runtime")]
     pub(in crate::node) fn is_rolled_back(&self) -> bool {
         let Some((replica, (spec, _))) = self.stored().replica().zip(self.live_spec()) else {
             return false;

@@ -41,7 +41,7 @@ async fn await_report(member: &Supervisor) -> bool {
     eventually("the loss is reported", WITHIN, || async {
         let losses = member.data_losses().await.map_err(|error| error.to_string())?;
         let loss = losses.iter().find(|loss| loss.kind().as_str() == Card::KIND);
-        loss.map(|loss| loss.is_closed()).ok_or_else(String::new)
+        loss.map(pogo::snapshot::DataLoss::is_closed).ok_or_else(String::new)
     })
     .await
 }
