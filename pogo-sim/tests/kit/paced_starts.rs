@@ -34,7 +34,8 @@ impl Child for Worker {
     type Args = bool;
     type State = ();
 
-    async fn run(&self, connects: bool, cx: ChildContext) -> Exit {
+    async fn run(&self, args: bool, cx: ChildContext) -> Exit {
+        let connects = args;
         if timeout(CONNECT_TIME, cx.stopping()).await.is_err() && connects {
             cx.ready();
         }
