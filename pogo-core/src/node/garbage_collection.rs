@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     history::Delivery,
-    id::ChildId,
+    id::{ChildId, RequestId},
     membership::Health,
     record::{Key, Record, Stage, Stamp},
     time::Timestamp,
@@ -49,6 +49,8 @@ pub(super) struct Collector {
     possible_since: Option<Timestamp>,
     /// The keys of the request in flight whose removal the feed has not reported yet.
     in_flight: Option<BTreeSet<Key>>,
+    /// The last request that was sent before the feed's latest removal.
+    last_before_removal: RequestId,
     /// One expired record that could not be removed, and the time of the first attempt.
     retained: Option<(Key, Timestamp)>,
     /// The last pass in which that record could not be removed.
@@ -269,6 +271,8 @@ impl Node {
         if let Some(keys) = &mut self.collector.in_flight {
             keys.remove(&key);
         }
+        self.collector.last_before_removal = self.send_queue.last_request();
+
         if let Ok(SharedKey::Spec(id)) = SharedKey::parse(&key)
             && self.children.get(&id).is_some_and(|it| self.is_over(it) && !is_stopped(it))
         {
@@ -282,6 +286,19 @@ impl Node {
         match self.child_record(&key).filter(|it| !is_garbage(it)) {
             Some((_, stamp)) => self.send_queue.get(key, Lookup::Gone(stamp)),
             None => self.drop_shared(&key),
+        }
+    }
+
+    /// Reads an unknown record again if `request` has found it, and was in flight during a removal. The feed may have
+    /// overtaken the response, and would not report that removal again.
+    pub(super) fn check_for_overtaken_response(
+        &mut self,
+        request: RequestId,
+        key: &Key,
+        found: Stamp,
+    ) {
+        if request <= self.collector.last_before_removal && self.child_record(key).is_none() {
+            self.send_queue.get(key.clone(), Lookup::Gone(found));
         }
     }
 

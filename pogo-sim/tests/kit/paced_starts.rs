@@ -49,8 +49,12 @@ struct Service(SimCluster);
 impl Service {
     /// Starts three members. `m3` can join later.
     fn start(backend: &str) -> Self {
+        Self::with_limit(backend, LIMIT)
+    }
+
+    fn with_limit(backend: &str, limit: usize) -> Self {
         let plan = format!(
-            "seed 0\nset backend={backend}\nset max-starts={LIMIT}\nset default-restarts=true\nset start-timeout=30000ms
+            "seed 0\nset backend={backend}\nset max-starts={limit}\nset default-restarts=true\nset start-timeout=30000ms
             0 boot m0\n0 boot m1\n0 boot m2\n{} boot m3",
             u32::MAX
         );
@@ -169,6 +173,30 @@ fn hanging_workers_starve_no_others() {
     service.add_workers(20..30, true);
     service.await_running(26, 7 * SECOND);
     assert_eq!(service.most_starts(), LIMIT);
+}
+
+#[test]
+fn hanging_workers_take_turns_with_a_drain_at_a_single_place() {
+    let mut service = Service::with_limit("store", 1);
+    service.0.drain("m2", SECOND).unwrap();
+    service.add_workers(0..12, true);
+    service.await_running(12, 30 * SECOND);
+    service.add_workers(12..20, false);
+    service.0.run_for(300 * SECOND).unwrap();
+
+    // Each worker that moves waits for at most one start timeout.
+    service.0.drain("m1", 1_000 * SECOND).unwrap();
+    service.0.run_for(900 * SECOND).unwrap();
+
+    let children = service.children();
+    assert!(
+        children
+            .iter()
+            .all(|child| child.member.as_ref().is_some_and(|name| name.as_str() == "m0")),
+        "{children:#?}"
+    );
+    service.await_running(12, SECOND);
+    assert_eq!(service.most_starts(), 1);
 }
 
 #[test]

@@ -356,6 +356,11 @@ impl SendQueue {
         Some((Open::Get(reads), request, (lane, bytes)))
     }
 
+    /// Returns the id of the latest request. Ids increase.
+    pub(in crate::node) const fn last_request(&self) -> RequestId {
+        self.last
+    }
+
     /// Registers a request as in flight, and returns its id.
     pub(in crate::node) fn open(&mut self, open: Open) -> RequestId {
         self.last = self.last.next();

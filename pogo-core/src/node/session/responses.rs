@@ -39,11 +39,17 @@ impl Node {
             (Open::Leave, _) => self.on_left(),
             (Open::Put(batch), Answer::Put(outcomes)) => {
                 for (write, outcome) in batch.into_iter().zip(outcomes) {
+                    if let PutOutcome::Stale { current: Some(current) } = &outcome {
+                        self.check_for_overtaken_response(request, &write.put.key, current.stamp);
+                    }
                     self.on_put_outcome(write, outcome);
                 }
             }
             (Open::Get(batch), Answer::Got(records)) => {
                 for ((key, lookup), record) in batch.into_iter().zip(records) {
+                    if let Some(record) = &record {
+                        self.check_for_overtaken_response(request, &key, record.stamp);
+                    }
                     self.on_found(&key, lookup, record);
                 }
             }

@@ -23,6 +23,7 @@ use crate::{
         wire::state_key,
     },
     record::Record,
+    time::Timestamp,
 };
 
 /// The reason that a child reports while it waits for its missing checkpoint.
@@ -51,15 +52,17 @@ impl Child {
     /// Returns whether the first attempt of an instance must read the state record.
     ///
     /// A store's feed may lag behind the first state of an orphan. Its writer is a former holder, or a member that also
-    /// considers itself the owner (R6).
+    /// considers itself the owner (R6). After a loss of data, that can be a member that rejoined later than this one (R15).
     pub(in crate::node::child) fn must_read_first(
         &self,
         member: &MemberFacts<'_>,
         is_orphan: bool,
     ) -> bool {
         let was_paused = self.activation().toggled_at.is_some();
-        let may_have_writer =
-            is_orphan && (self.has_run() || was_paused || !member.members.have_agreed());
+        let has_lost_data = member.session.recovers_until > Timestamp::ZERO;
+        let may_have_other_owner = has_lost_data || !member.members.have_agreed();
+        let may_have_writer = is_orphan && (self.has_run() || was_paused || may_have_other_owner);
+
         self.may_have_state(member.session)
             || (may_have_writer && member.session.has_compare_and_set())
             || self.live_spec().is_some_and(|(spec, _)| member.state_quorum(spec).is_some())

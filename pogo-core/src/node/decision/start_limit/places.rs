@@ -48,6 +48,8 @@ pub(super) struct Places {
     /// The children in each position, in the order of their tickets.
     lines: BTreeMap<Position, BTreeSet<(u64, ChildId)>>,
     next_ticket: u64,
+    /// Whether the latest start was a retry.
+    has_just_retried: bool,
 }
 
 impl Places {
@@ -57,6 +59,7 @@ impl Places {
             children: BTreeMap::new(),
             lines: BTreeMap::new(),
             next_ticket: 0,
+            has_just_retried: false,
         }
     }
 
@@ -78,6 +81,9 @@ impl Places {
             self.lines.entry(former).or_default().remove(&(ticket, id.clone()));
         }
         if let Some(position) = position {
+            if position.stage == Stage::Starting {
+                self.has_just_retried = position.is_retry;
+            }
             self.next_ticket += 1;
             self.children.insert(id.clone(), (position, self.next_ticket));
             self.lines.entry(position).or_default().insert((self.next_ticket, id.clone()));
@@ -106,7 +112,18 @@ impl Places {
         let by_retries: usize =
             holders.iter().map(|stage| self.length(Position::retry(*stage))).sum();
 
-        taken < self.limit && (!is_retry || by_retries < (self.limit / 2).max(1))
+        let is_reserved = can_report && self.is_reserved_for_move();
+
+        taken < self.limit && (!is_retry || (by_retries < (self.limit / 2).max(1) && !is_reserved))
+    }
+
+    /// Returns whether the only place must stay free for a child that moves here. Retries and moves take turns at that
+    /// place, because two hanging children would otherwise never leave it.
+    fn is_reserved_for_move(&self) -> bool {
+        let moves = self.length(Position::first(Stage::HeldBack))
+            + self.length(Position::first(Stage::Expected));
+
+        self.limit == 1 && self.has_just_retried && moves > 0
     }
 
     /// Returns whether a child that is requested now will find a place. It goes ahead of the retries that have none.

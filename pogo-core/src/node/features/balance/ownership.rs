@@ -11,7 +11,6 @@ use crate::{
     id::{BootId, ChildId},
     node::{
         child::{Child, Local, Phase},
-        cluster::Member,
         register::Desired,
         wire::{MoveReason, Offer, Report},
     },
@@ -193,9 +192,11 @@ impl Balance<'_> {
         };
         let is_stuck = child.reports().any(|seen| seen.is_stuck())
             || child.local().is_some_and(|local| matches!(local.phase(), Phase::Stuck { .. }));
-        // A holder that rejects the child is about to give it up, so its group must not follow it there.
-        let is_kept =
-            location.is_some_and(|it| !planner.can_receive(it, child) && !child.is_rejected_by(it));
+        // Unless it is cordoned, a holder that rejects the child is about to give it up. Its group must not follow it there.
+        let is_kept = location.is_some_and(|member| {
+            self.cluster.members.keeps(member)
+                || (!planner.can_receive(member, child) && !child.is_rejected_by(member))
+        });
         Entry {
             location,
             attachment,
@@ -225,7 +226,7 @@ impl Balance<'_> {
         let Cluster { me, children, members, .. } = self.cluster;
         let planner = self.planner;
         let child = children.get(id)?;
-        let is_kept = members.get(me).is_some_and(Member::keeps) && !child.is_rejected_by(me);
+        let is_kept = members.keeps(me);
         if child.local_offer().is_some_and(|it| is_kept || !planner.can_receive(it.to, child)) {
             return Some(OfferChange::Withdraw);
         }
