@@ -36,9 +36,9 @@ pub struct Picture {
     pub strike_within: Duration,
     /// The number of failures and restarts of each child, including start timeouts.
     pub failures: BTreeMap<ChildId, u32>,
-    /// The times of each child's first and last start timeout.
+    /// The times of each child's first and last failed start, which includes a start timeout.
     pub late: BTreeMap<ChildId, (Timestamp, Timestamp)>,
-    /// The total of all clock jumps since each child's first start timeout.
+    /// The total of all clock jumps since each child's first failed start.
     pub jumped_since_late: BTreeMap<ChildId, Duration>,
     /// How long a child may keep failing before it is quarantined, if limited (R11).
     pub patience: Option<Duration>,
@@ -204,7 +204,7 @@ impl Picture {
         })
     }
 
-    /// Returns whether a child's start timeouts span enough time for quarantine. The number of
+    /// Returns whether a child's failed starts span enough time for quarantine. The number of
     /// attempts is irrelevant, because an outage may separate them. Allows for clock jumps and 1%
     /// drift.
     pub fn has_exceeded_failure_timeout(&self, child: &ChildId) -> bool {
@@ -471,6 +471,7 @@ impl Picture {
             Fact::Exited { host, child, run, how, .. } => {
                 if is_failure(self.of(child), *run, how) {
                     *self.failures.entry(child.clone()).or_default() += 1;
+                    self.record_if_starting(now, host, child, *run);
                 }
                 self.end_instances(child, |instance| {
                     instance.host == *host && instance.run == *run
@@ -481,13 +482,26 @@ impl Picture {
     }
 
     fn count_restart(&mut self, now: Timestamp, host: &MemberName, child: &ChildId, run: RunId) {
-        let mut all = self.of(child).iter().filter(|one| one.host == *host && one.run == run);
-        let is_late = all.any(|one| one.ready.is_none());
+        let is_late = self.record_if_starting(now, host, child, run);
         // A start timeout counts twice, because the instance was failing for the whole wait.
         *self.failures.entry(child.clone()).or_default() += if is_late { 2 } else { 1 };
-        if is_late {
+    }
+
+    /// Records the time of a failure if the run was not ready yet. Returns whether that is so.
+    fn record_if_starting(
+        &mut self,
+        now: Timestamp,
+        host: &MemberName,
+        child: &ChildId,
+        run: RunId,
+    ) -> bool {
+        let mut all = self.of(child).iter().filter(|one| one.host == *host && one.run == run);
+        let is_starting = all.any(|one| one.ready.is_none());
+
+        if is_starting {
             self.late.entry(child.clone()).or_insert((now, now)).1 = now;
         }
+        is_starting
     }
 
     fn with_host(&mut self, name: &MemberName, change: impl FnOnce(&mut Host)) {

@@ -110,7 +110,7 @@ allowances! {
     UnobservedCrashes "unobserved-crashes"
         "A crash that no peer observes is not counted, so its cause is never quarantined (R11)."
     CountersLost "counters-lost"
-        "A member counts a child's failures from zero unless it gets a usable release that has them (R11, R17, R31)."
+        "A member counts a child's failures from zero unless it gets a usable release that has them, and skips some while it leaves (R4, R11, R17, R31)."
     LoadsChanged "loads-changed"
         "If a failing child completes, moves or is rejected, the members rebalance the others (R21)."
 
@@ -141,6 +141,8 @@ allowances! {
         "An operator's state takes the place of the states that were written before it (R41)."
     OverriddenHold "overridden-hold"
         "A client's change wins against the hold of a replacement, so a concurrent writer's state can become a fork (R9, R41)."
+    CollectedFork "collected-fork"
+        "If a disk brings back a replaced entry after its fork was collected, the entry is retained and reported again (R9, R19)."
     UnreplicatedWrite "unreplicated-write"
         "Without a store, a write reaches only the members to which its writer is connected (R3, R9)."
     ForkedHistory "forked-history"

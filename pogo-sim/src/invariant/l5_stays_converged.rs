@@ -242,6 +242,8 @@ impl Law for Quiet {
             self.allow_rebalancing_after(child, picture);
             self.rejections.insert((host.clone(), child.clone()));
         } else if let Observation::RejectionWithdrawn(host, child) = observation {
+            // The members plan that child's return together with the moves that it causes.
+            self.allow_rebalancing_after(child, picture);
             self.digests_may_change |= self.may_withdraw_rejection();
             self.rejections.remove(&(host.clone(), child.clone()));
         }

@@ -181,6 +181,24 @@ impl Overlap {
             && self.reports.has_arrived(started.boot, &started.child, other, decided)
     }
 
+    /// Returns whether a third member has declared the member of `other` failed, and has forwarded the orphan to a starter
+    /// that has no report of that instance yet (R21).
+    fn is_forwarded_past(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        other: &Instance,
+        picture: &Picture,
+    ) -> bool {
+        let lacks_holder = |boot: BootId| {
+            picture.hosts.values().any(|host| host.boot == boot && !host.sees_member(other.boot))
+        };
+        let mut releases = self.releases.addressed_to(started.boot, &started.child);
+
+        !self.had_report(now, started, other)
+            && releases.any(|release| release.withdrawn.is_none() && lacks_holder(release.by))
+    }
+
     /// Returns the reasons why the child may start while `other` exists.
     fn allowances(
         &self,
@@ -266,7 +284,7 @@ impl Overlap {
             && !self.knowledge.is_detected(other.since, now, picture)
             && is_passed_on_beside(now, started, other, picture, delivery);
         let see_each_other = newer.sees_member(other.boot) && older.sees_member(started.boot);
-        if has_fault && !see_each_other {
+        if has_fault && (!see_each_other || self.is_forwarded_past(now, started, other, picture)) {
             return Allowance::DeclaredFailed.when(true);
         }
         let races = Allowance::CordonInPartition.when(keeps)

@@ -49,6 +49,8 @@ pub(super) struct BoundedMovement {
     /// The members that a client has asked to forget.
     forgotten: BTreeSet<MemberName>,
     offers: Offers,
+    /// When each child last had duplicates, and since when their members had held it.
+    duplicates: BTreeMap<ChildId, (Timestamp, Timestamp)>,
     options: Options,
 }
 
@@ -68,6 +70,7 @@ impl BoundedMovement {
             fenced: BTreeMap::new(),
             forgotten: BTreeSet::new(),
             offers: Offers::default(),
+            duplicates: BTreeMap::new(),
             options: Options::default(),
         }
     }
@@ -111,14 +114,16 @@ impl BoundedMovement {
         }) {
             in_flight += self.release;
         }
-        // If all members are cordoned by now, a stuck child still goes to its original target
-        // (R23).
+        // If all members are cordoned or leaving by now, a stuck child still goes to its original
+        // target (R7, R23).
         let was_stuck = picture
             .last
             .get(&started.child)
             .is_some_and(|last| last.stuck && last.stopping == Some("moving"));
-        let is_due =
-            was_stuck && picture.hosts.keys().all(|host| picture.cordoned.contains_key(host));
+        let is_closed = |(name, host): (&MemberName, &Host)| {
+            host.leaving || picture.cordoned.contains_key(name)
+        };
+        let is_due = was_stuck && picture.hosts.iter().all(is_closed);
         let decided = stopped.filter(|_| is_due).unwrap_or_else(|| now.earlier_by(started.decided));
         decided > last_gain.max(last_cordon(picture)) + in_flight
     }
@@ -138,7 +143,9 @@ impl BoundedMovement {
         if started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        if self.offers.has_since(&started.child, last.held) {
+        // The offer may be that of a duplicate.
+        let overlap = self.duplicates.get(&started.child).filter(|(at, _)| *at >= last.since);
+        if self.offers.has_since(&started.child, overlap.map_or(last.held, |(_, held)| *held)) {
             return true;
         }
         let Some(from) = picture.hosts.get(&last.host) else { return true };
@@ -212,6 +219,11 @@ impl Law for BoundedMovement {
                     self.offers.insert(child, now);
                 }
             }
+        }
+        if let Fact::Exited { child, .. } = fact
+            && let [first, second, ..] = picture.of(child)
+        {
+            self.duplicates.insert(child.clone(), (now, first.held.min(second.held)));
         }
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);

@@ -339,6 +339,10 @@ impl Law for RestartIntensity {
                     if let Some(chain) = self.chains.get_mut(&(ended.boot, child.clone())) {
                         let last = picture.last.get(child).filter(|it| it.boot != ended.boot);
                         chain.ran_elsewhere = picture.of(child).len() > 1 || last.is_some();
+                        // A leaving member restarts a child only if it cannot store the state (R4, R30).
+                        if picture.hosts.get(host).is_some_and(|host| host.leaving) {
+                            chain.allowances.insert(Allowance::CountersLost);
+                        }
                     }
                 }
                 // Failures do not count while the member leaves (R4), and unreachable members never

@@ -8,6 +8,7 @@ use rustc_hash::FxHashMap;
 
 use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
+    observation::Observation,
     observed_state::Picture,
     steady_state::{Rest, STRIKES},
     trace_event::Fact,
@@ -33,7 +34,7 @@ pub(super) struct BoundedWork {
     ledger: Ledger,
     timer_inputs: u64,
     rests: bool,
-    /// The reasons why a child may be retried in steady state.
+    /// The reasons why a child may be retried or moved in steady state.
     retries: Allowances,
     children: u64,
     seconds: FxHashMap<MemberName, Second>,
@@ -76,6 +77,19 @@ impl Law for BoundedWork {
         let is_struck = rest.picture.strikes.values().any(|boots| boots.len() >= STRIKES);
         self.retries = Allowance::CrashedAtStart.when(is_struck)
             | Allowance::CrashSuspect.when(!rest.oracle.suspects.is_empty());
+        Ok(())
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        // L5 checks that a change of the loads allows the move.
+        if matches!(observation, Observation::Rebalanced(pass) if !pass.offers.is_empty()) {
+            self.retries.insert(Allowance::LoadsChanged);
+        }
         Ok(())
     }
 

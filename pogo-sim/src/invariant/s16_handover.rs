@@ -13,7 +13,8 @@
 //! handover. It needs only the states that its member must know. A restart in place also ignores
 //! the state of a duplicate that started later, because neither state derives from the other.
 //!
-//! An operator's replacement excuses the earlier states only for an instance that inherits it (R41).
+//! An operator's replacement excuses the earlier states only for an instance that inherits it (R41). The choice to start
+//! empty is such a replacement.
 //!
 //! A fault excuses a start only if it can have hidden the state. It cannot if the state is the newest entry that has reached
 //! the starter, or if the holder has released the child without trying to store the state.
@@ -89,6 +90,8 @@ struct StateHistory {
     is_pruned: bool,
     /// When an operator last sent each new state. The write may fail.
     replacements: BTreeMap<u64, Timestamp>,
+    /// When an operator last let the child start empty.
+    emptied: Option<Timestamp>,
 }
 
 impl StateHistory {
@@ -226,14 +229,17 @@ impl HandedOver {
 
         let is_in_flight = (is_restart || may_be_under_way(now, started, picture))
             && !self.knowledge.must_know(*boot, by, at, now, picture);
-        let replaced = inherited.and_then(|it| history.replacements.get(&it));
+        let replaced = match inherited {
+            Some(number) => history.replacements.get(number).copied(),
+            None => history.emptied,
+        };
         let may_be_hidden = self.may_hide_state(started, history, latest);
 
         let allowances = self.allowances(now, started, at, may_be_hidden, picture)
             | Allowance::StateInFlight.when(is_in_flight)
             | Allowance::DeclaredFailed.when(is_falsely_suspected(*boot, by, decided, picture))
             | Allowance::MissedStop.when(history.has_missed_stop(latest, started))
-            | Allowance::ReplacedState.when(replaced >= Some(&at));
+            | Allowance::ReplacedState.when(replaced >= Some(at));
         if self.ledger.accepts(*inherited >= Some(latest), allowances) {
             return Ok(());
         }
@@ -447,6 +453,9 @@ impl Law for HandedOver {
         // S30 decides when a start must inherit the new state.
         if let Observation::Replacing { child, state } = observation {
             self.histories.entry(child.clone()).or_default().replacements.insert(*state, now);
+        }
+        if let Observation::StartedEmpty(child) = observation {
+            self.histories.entry(child.clone()).or_default().emptied = Some(now);
         }
         if let Observation::CheckpointRequested(it) = observation {
             let history = self.histories.entry(it.child.clone()).or_default();

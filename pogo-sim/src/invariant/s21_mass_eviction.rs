@@ -121,8 +121,8 @@ impl MassLoss {
         self.broken(Some(child), what)
     }
 
-    /// Returns whether a peer that need not wait considers a balanced child an orphan, and the
-    /// child was released to the starter (R21).
+    /// Returns whether a balanced child was released to the starter, and a peer that need not wait
+    /// considers it an orphan (R21). The starter may also still see the release of a peer that has exited.
     fn may_be_forwarded(
         &self,
         now: Timestamp,
@@ -137,15 +137,19 @@ impl MassLoss {
                     && !back.has_clock_jumped
             })
         };
+        let is_orphan_for_peer = picture.hosts.values().any(|peer| {
+            peer.boot != started.boot
+                && host.sees_member(peer.boot)
+                && !must_wait(peer)
+                && picture.of(&started.child).iter().all(|one| !peer.sees_member(one.boot))
+        });
+        let has_exited_unnoticed =
+            |boot| host.sees_member(boot) && picture.hosts.values().all(|peer| peer.boot != boot);
+
         self.releases
             .addressed_to(started.boot, &started.child)
-            .any(|it| it.withdrawn.is_none_or(|at| now <= at + started.decided + self.window))
-            && picture.hosts.values().any(|peer| {
-                peer.boot != started.boot
-                    && host.sees_member(peer.boot)
-                    && !must_wait(peer)
-                    && picture.of(&started.child).iter().all(|one| !peer.sees_member(one.boot))
-            })
+            .filter(|it| it.withdrawn.is_none_or(|at| now <= at + started.decided + self.window))
+            .any(|release| is_orphan_for_peer || has_exited_unnoticed(release.by))
     }
 }
 

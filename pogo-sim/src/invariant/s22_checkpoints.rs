@@ -53,7 +53,7 @@ struct Writer {
     started: Timestamp,
     inherited: Option<u64>,
     is_superseded: bool,
-    /// When it last changed its alarm, which writes its state again (R35).
+    /// When it last changed or handled its alarm, which writes its state again (R35).
     alarm_changed: Option<Timestamp>,
     /// When each state was written, by number.
     states: BTreeMap<u64, Timestamp>,
@@ -517,7 +517,8 @@ impl Law for Checkpoints {
                 self.check_ack(checkpoint, picture)?;
                 self.record_ack(now, checkpoint, picture);
             }
-            Observation::AlarmRequested { child, boot, .. } => {
+            Observation::AlarmRequested { child, boot, .. }
+            | Observation::AlarmHandling(boot, child) => {
                 if let Some(writer) = self.writer(child, |it| it.boot == *boot) {
                     writer.alarm_changed = Some(now);
                 }

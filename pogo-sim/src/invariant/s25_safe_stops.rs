@@ -52,6 +52,10 @@ struct Holds {
     /// Until when the entry of the last replacement may be unknown to another member.
     writing_until: Timestamp,
     is_overridden: bool,
+    /// When the fork of the first replacement may be collected (R19).
+    fork_expires: Option<Timestamp>,
+    /// Whether a member has started from its disk since then. That disk may have the replaced entry.
+    may_be_retained_again: bool,
 }
 
 impl SafeStops {
@@ -124,10 +128,12 @@ impl SafeStops {
     }
 
     fn loss_allowances(&self, child: &ChildId, picture: &Picture) -> Allowances {
+        let holds = self.holds.get(child);
+
         Allowance::StateAfterFault.when(self.has_seen_fault || self.failed.contains(child))
             | Allowance::UnstoredState.when(self.is_lost_to_pause(child, picture))
-            | Allowance::OverriddenHold
-                .when(self.holds.get(child).is_some_and(|it| it.is_overridden))
+            | Allowance::OverriddenHold.when(holds.is_some_and(|holds| holds.is_overridden))
+            | Allowance::CollectedFork.when(holds.is_some_and(|holds| holds.may_be_retained_again))
     }
 
     /// Returns the time for a write to reach every member, and for their reports to return.
@@ -150,6 +156,9 @@ impl SafeStops {
         let holds = self.holds.entry(child.clone()).or_default();
         holds.is_overridden |= now < holds.changing_until;
         holds.writing_until = until;
+        holds
+            .fork_expires
+            .get_or_insert(now.earlier_by(self.options.clock_skew) + self.options.retention);
     }
 
     fn on_failure(&mut self, child: &ChildId) {
@@ -243,6 +252,11 @@ impl Law for SafeStops {
                 if self.options.view_settle < picture.delay =>
             {
                 self.on_failure(child);
+            }
+            Fact::Joined { .. } if self.options.disks => {
+                for holds in self.holds.values_mut() {
+                    holds.may_be_retained_again |= holds.fork_expires.is_some_and(|at| at <= now);
+                }
             }
             Fact::Disturbed(STORE_SPACE) => self.has_seen_full_store = true,
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
