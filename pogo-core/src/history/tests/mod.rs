@@ -37,7 +37,12 @@ fn replica_of(entry: Option<&Entry>) -> Replica {
 }
 
 const fn author(boot: u128) -> Author {
-    Author { boot: BootId::from_random(boot), launched: 0, has_older_member: false }
+    Author {
+        boot: BootId::from_random(boot),
+        launched: 0,
+        has_older_member: false,
+        follows_crash: false,
+    }
 }
 
 fn draft(step: Step) -> Draft {

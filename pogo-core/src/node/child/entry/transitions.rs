@@ -46,8 +46,12 @@ impl Child {
             // The state is stored, even if the feed has not delivered it yet.
             let released = self.released_state();
             self.stored_mut().announce(released);
-        } else if let Some(stored) = self.stored_if_any().filter(|_| has_crashed) {
-            stored.holder_crashed();
+        } else if has_crashed {
+            // A stateless child that another member still reports needs no memory for this.
+            let is_orphaned = self.reports().all(|seen| seen.by == member);
+            if is_orphaned || self.stored().replica().is_some() {
+                self.stored_mut().holder_crashed();
+            }
         }
     }
 

@@ -65,6 +65,9 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
             }
             let was_healthy = is_healthy(local);
             view.push(Effect::Drain(DrainNote::NotTakenOver { was_healthy }));
+
+            // The recipient may have run the child, and the feed may not have delivered its state yet.
+            view.child.stored_mut().holder_vanished();
             "released, but no member took over"
         }
         DropReason::Superseded => "dropped: another instance survives",

@@ -148,7 +148,7 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     }
 
     let now = view.generators.hlc.last().max(view.member.now.wall.as_millis());
-    view.child.stored_mut().holder_known();
+    view.child.stored_mut().launched_here();
     view.child.local_mut()?.state.on_launch(now);
 
     let child = &*view.child;

@@ -30,6 +30,8 @@ pub(in crate::node) struct StoredState {
     pub(super) is_repair_refused: bool,
     /// Whether this member owned the child when it was woken, and has seen no holder since.
     is_woken_here: bool,
+    /// Whether the last holder crashed before this member knew of any state. It may have written the first entry.
+    follows_crash: bool,
 }
 
 impl StoredState {
@@ -38,6 +40,7 @@ impl StoredState {
         may_be_unannounced: false,
         is_repair_refused: false,
         is_woken_here: false,
+        follows_crash: false,
     };
 
     pub(in crate::node) fn replica(&self) -> Option<&Replica> {
@@ -79,6 +82,12 @@ impl StoredState {
 
     /// Records that the child has a known holder, which will announce any state it hands over.
     pub(in crate::node) const fn holder_known(&mut self) {
+        self.launched_here();
+        self.follows_crash = false;
+    }
+
+    /// Records that this member has launched a run, and so is the known holder.
+    pub(super) const fn launched_here(&mut self) {
         self.may_be_unannounced = false;
         self.is_woken_here = false;
     }
@@ -86,9 +95,14 @@ impl StoredState {
     /// Records that a holder has crashed, perhaps with a checkpoint that only its own disk has.
     pub(in crate::node) fn holder_crashed(&mut self) {
         self.is_woken_here = false;
-        if let Some(replica) = &mut self.replica {
-            replica.note_failover();
+        match &mut self.replica {
+            Some(replica) => replica.note_failover(),
+            None => self.follows_crash = true,
         }
+    }
+
+    pub(super) const fn follows_crash(&self) -> bool {
+        self.follows_crash
     }
 
     /// Records that state was written, even if the change feed has not delivered it yet.

@@ -105,8 +105,13 @@ fn append(
     let alarm = alarm.unwrap_or_else(|| view.child.stored_alarm(&kind));
 
     let (local, known) = view.child.local_and_stored()?;
+    let author = Author {
+        boot: member.boot,
+        launched: local.state.launched(),
+        has_older_member,
+        follows_crash: known.follows_crash(),
+    };
     let replica = known.replica_mut();
-    let author = Author { boot: member.boot, launched: local.state.launched(), has_older_member };
     let draft = Draft { kind, life, step, needs_quorum, state, alarm };
     let stored = replica.stamp().max(found);
 
