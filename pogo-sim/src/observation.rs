@@ -59,7 +59,7 @@ pub enum Observation {
     RequestRead(BootId, RunId),
     /// A run on this process replied to its request.
     RequestAnswered(BootId, RunId),
-    /// The deadline of a drain passed while its member was still running.
+    /// The deadline of a drain passed while its member was still running, or a stop outlasted its quorum or lease.
     DeadlineExpired,
     /// The child's run on this process closed its mailbox in order to go idle.
     Suspends(BootId, ChildId),

@@ -84,7 +84,7 @@ impl Overlap {
         Self { handover_timeout, ..self }
     }
 
-    /// Returns the earliest time at which `owner` can have seen a peer's release disappear, if it can have.
+    /// Returns the earliest time at which `owner` can have seen a release disappear, if it can have.
     fn disappearance(
         &self,
         release: Release,
@@ -95,7 +95,11 @@ impl Overlap {
         let lost = lost.filter(|at| *at >= release.published);
         // A snapshot removes a member without an event.
         let unseen = (!sees(owner, release.by, picture)).then_some(release.published);
-        lost.or(unseen).into_iter().chain(release.withdrawn).min().filter(|_| release.by != owner)
+        let disappeared = lost.or(unseen).into_iter().chain(release.withdrawn).min()?;
+
+        // The owner's own release counts only if it has expired, which begins the same wait.
+        let has_expired = disappeared >= release.published + self.handover_timeout;
+        (release.by != owner || has_expired).then_some(disappeared)
     }
 
     /// Returns whether a timeout was too short for the report of a balanced child's new holder.

@@ -65,7 +65,8 @@ impl RestartHistory {
         policy: &RestartPolicy,
     ) -> Result<(), String> {
         let waited = now.since(failed);
-        if waited >= policy.quarantine_retry {
+        // The node measures the quarantine with its own clock, which may drift.
+        if waited >= policy.quarantine_retry.mul_f64(0.99) {
             self.starts.clear();
             return Ok(());
         }

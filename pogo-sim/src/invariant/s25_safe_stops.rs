@@ -23,7 +23,7 @@ use crate::{
     observed_state::{Instance, Picture},
     plan::roles::votes,
     plan::{Options, groups::Rule},
-    trace_event::{Fact, STORE_SPACE},
+    trace_event::{Fact, STORE_SPACE, Started},
 };
 
 #[derive(Debug)]
@@ -176,6 +176,21 @@ fn instance<'a>(
     picture.of(child).iter().find(|it| it.host == *host && it.run == run)
 }
 
+/// Returns whether the starter's view still lacks an active member that has run the child. Its wait for agreement has
+/// then expired (R6).
+fn overlooks_last_holder(started: &Started, picture: &Picture) -> bool {
+    let Some(last) = picture.last.get(&started.child) else { return false };
+    let (Some(starter), Some(holder)) =
+        (picture.hosts.get(&started.host), picture.hosts.get(&last.host))
+    else {
+        return false;
+    };
+
+    let is_active =
+        holder.boot == last.boot && !holder.leaving && !picture.cordoned.contains_key(&last.host);
+    is_active && last.boot != started.boot && !starter.view.contains_key(&last.boot)
+}
+
 /// Returns whether a fact shows a fault of a member, the network or the store, or an expired drain deadline.
 fn is_fault(fact: &Fact, picture: &Picture) -> bool {
     match fact {
@@ -248,6 +263,9 @@ impl Law for SafeStops {
                 self.on_failure(&it.child);
             }
             // The other instance may have ended before its duplicate started.
+            Fact::Started(started) if overlooks_last_holder(started, picture) => {
+                self.on_failure(&started.child);
+            }
             Fact::StopAsked { child, reason: "superseded", .. }
                 if self.options.view_settle < picture.delay =>
             {

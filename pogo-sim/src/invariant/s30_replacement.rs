@@ -43,6 +43,8 @@ struct History {
     may_end: bool,
     /// When the backend last lost data. A replacement in progress may have read or written what was lost.
     last_loss: Option<Timestamp>,
+    /// Whether a member has reported a fork since then. A run may have continued from an older entry.
+    has_forked_after_loss: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -160,10 +162,9 @@ impl Replacement {
         };
         // An earlier replacement has its own fork.
         let is_replacement = retained.is_some_and(|it| history.sent.contains_key(&it));
-        if self
-            .ledger
-            .accepts(is_replacement || retained >= Some(latest), history.allowances(acked))
-        {
+        let allowances =
+            history.allowances(acked) | Allowance::DataLoss.when(history.has_forked_after_loss);
+        if self.ledger.accepts(is_replacement || retained >= Some(latest), allowances) {
             return Ok(());
         }
         let what = format_args!("{state} retains {retained:?}, but {latest} was acknowledged");
@@ -198,6 +199,10 @@ impl Law for Replacement {
             Fact::Exited { host, child, run, exported: Some(state), .. } => {
                 let writer = picture.hosts.get(host).map(|it| (*state, (it.boot, *run)));
                 self.history(child).writers.extend(writer);
+            }
+            Fact::HandoverLost { child, .. } => {
+                let history = self.history(child);
+                history.has_forked_after_loss |= history.last_loss.is_some();
             }
             Fact::Asked { .. } | Fact::Replied { .. } => {
                 for (child, wanted) in picture.changes_by(fact) {

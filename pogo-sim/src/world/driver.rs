@@ -41,6 +41,8 @@ const MAX_CONTACT_DEPTH: u32 = 16;
 const CHECK_EVERY: u64 = 128;
 /// A write of at most this many bytes takes no time to send.
 const SMALL_WRITE: usize = 16 * 1024;
+/// The reason of a stop whose state could not be stored before the member's quorum or lease expired (R17).
+const OWNERSHIP_EXPIRED: &str = "this member no longer owns the child";
 
 impl World {
     /// Starts the process of a host.
@@ -460,7 +462,10 @@ impl World {
             node::Event::RunExited { id, completed: true, .. } if self.application.is_some() => {
                 self.note_completion(name, id);
             }
-            node::Event::StopUndone { id, .. } => {
+            node::Event::StopUndone { id, reason } => {
+                if reason == OWNERSHIP_EXPIRED {
+                    self.observe(&Observation::DeadlineExpired);
+                }
                 if let Some(boot) = self.up(name).map(|up| up.boot) {
                     self.picture.undo_stop(id, boot);
                 }
