@@ -11,6 +11,7 @@ use crate::{
         child::{Child, responses, run, state},
         send_queue::{ChildWrite, Lookup, Open, Purpose, Write},
         timers::Timer,
+        wire::UNCONFIRMED_CLAIM,
     },
     record::{Key, Record, Stamp},
 };
@@ -202,7 +203,11 @@ impl Node {
             Open::Acquire(mut ids) => {
                 let is_releasing = |child: &Child| child.detail().claim.is_releasing();
                 ids.retain(|id| !self.children.get(id).is_some_and(is_releasing));
-                let reason = error.to_string();
+
+                let reason = match error {
+                    MembershipError::Ambiguous { .. } => format!("{UNCONFIRMED_CLAIM}: {error}"),
+                    _ => error.to_string(),
+                };
                 for id in &ids {
                     self.with_child(id, |view| run::on_claim_error(view, Some(&reason)));
                 }

@@ -255,6 +255,9 @@ pub(super) struct More {
 /// The reason in the report of a child that waits for its turn to start (R52). Members compare it, so it must not change.
 pub(super) const AWAITS_TURN: &str = "it waits for its turn, because its member limits the concurrent starts of its kind (`max_starts`)";
 
+/// The beginning of the reason in the report of a child whose request for its claim got no response. Members compare it too.
+pub(super) const UNCONFIRMED_CLAIM: &str = "its claim is not confirmed yet";
+
 /// After this many recent or successive failures, a child no longer holds up its group (R30).
 pub(super) const REPEATED_FAILURE: u32 = 2;
 

@@ -69,9 +69,12 @@ impl Failures {
         }
 
         let counted = self.counted(policy);
+        // A child that returns without having failed elsewhere continues its series here.
+        let own_series = counted.since.filter(|_| counted.restarts == report.restarts);
+
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
-        counted.since = (report.failures > 0).then_some(now);
+        counted.since = (report.failures > 0).then(|| own_series.unwrap_or(now));
         counted.successive = report.successive_failures().min(REPEATED_FAILURE);
         counted.fails_long = report.failures == PERSISTENT_FAILURE && policy.patience.is_some();
         counted.is_refused = false;

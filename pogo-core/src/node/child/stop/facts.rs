@@ -7,7 +7,7 @@ use crate::{
         Feature,
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
-        wire::{AWAITS_TURN, REPEATED_FAILURE, Report, ReportPhase},
+        wire::{AWAITS_TURN, REPEATED_FAILURE, Report, ReportPhase, UNCONFIRMED_CLAIM},
     },
     spec::Handover,
 };
@@ -115,8 +115,10 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
 
 /// Returns whether the child is unlikely to become ready soon, and so no longer delays its group.
 fn is_broken(report: &Report) -> bool {
+    let ends_by_itself =
+        |reason: &str| reason == AWAITS_TURN || reason.starts_with(UNCONFIRMED_CLAIM);
     let is_blocked = report.phase == ReportPhase::Starting
-        && report.failure().is_some_and(|reason| reason != AWAITS_TURN);
+        && report.failure().is_some_and(|reason| !ends_by_itself(reason));
     // A failure that is specific to its member is not counted in the report (R11).
     let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
     is_blocked

@@ -48,8 +48,10 @@ pub(super) struct Places {
     /// The children in each position, in the order of their tickets.
     lines: BTreeMap<Position, BTreeSet<(u64, ChildId)>>,
     next_ticket: u64,
-    /// Whether the latest start was a retry.
-    has_just_retried: bool,
+    /// Whether a retry has started since the last held-back child had its turn.
+    has_retried: bool,
+    /// The held-back child that this member has requested last, until it starts.
+    requested: Option<ChildId>,
 }
 
 impl Places {
@@ -59,7 +61,8 @@ impl Places {
             children: BTreeMap::new(),
             lines: BTreeMap::new(),
             next_ticket: 0,
-            has_just_retried: false,
+            has_retried: false,
+            requested: None,
         }
     }
 
@@ -80,10 +83,14 @@ impl Places {
         if let Some((former, ticket)) = self.children.remove(id) {
             self.lines.entry(former).or_default().remove(&(ticket, id.clone()));
         }
+
+        let has_had_turn = position.is_none_or(|position| position.stage == Stage::Starting);
+        if has_had_turn && self.requested.take_if(|requested| requested == id).is_some() {
+            self.has_retried = false;
+        }
+        self.has_retried |= position == Some(Position::retry(Stage::Starting));
+
         if let Some(position) = position {
-            if position.stage == Stage::Starting {
-                self.has_just_retried = position.is_retry;
-            }
             self.next_ticket += 1;
             self.children.insert(id.clone(), (position, self.next_ticket));
             self.lines.entry(position).or_default().insert((self.next_ticket, id.clone()));
@@ -123,7 +130,7 @@ impl Places {
         let moves = self.length(Position::first(Stage::HeldBack))
             + self.length(Position::first(Stage::Expected));
 
-        self.limit == 1 && self.has_just_retried && moves > 0
+        self.limit == 1 && self.has_retried && moves > 0
     }
 
     /// Returns whether a child that is requested now will find a place. It goes ahead of the retries that have none.
@@ -147,6 +154,9 @@ impl Places {
             Some((id.clone(), Position { stage, ..line }))
         })?;
 
+        if position.stage == Stage::Expected {
+            self.requested = Some(id.clone());
+        }
         self.set(&id, Some(position));
         Some((id, position.stage))
     }
