@@ -13,6 +13,7 @@ use std::{
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
+    membership::MemberStatus,
     record::{Stage, Stamp},
     spec::Exclusivity,
     time::Timestamp,
@@ -216,6 +217,16 @@ impl Law for BoundedMovement {
             for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {
                 if !self.knowledge.is_connected_since(now, picture) && self.options.balances(child)
                 {
+                    self.offers.insert(child, now);
+                }
+            }
+        }
+        // The offers of a leaving member also arrive late if it returns from a partition before it exits.
+        if let Fact::Sees { host, boot, status: Some(MemberStatus::Draining), .. } = fact
+            && picture.hosts.get(host).is_some_and(|observer| !observer.sees_member(*boot))
+        {
+            for (child, _) in picture.ended.keys().filter(|(_, holder)| holder == boot) {
+                if self.options.balances(child) {
                     self.offers.insert(child, now);
                 }
             }

@@ -1,12 +1,12 @@
 //! S30: a replacement of a child's state that has succeeded fences the old state, and retains it (R41).
 //!
-//! * Afterwards, no checkpoint is acknowledged to an instance that continues the old state.
+//! * Afterwards, no checkpoint is acknowledged to an instance that continues the old state, unless the fork has it.
 //! * If the child has one history, the fork has every checkpoint that was acknowledged earlier.
 //!
 //! That is not required if the child may have ended, or if the backend has lost data since. Without a store, an available child
 //! is fenced only on the members that the replacing member knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, RunId},
@@ -34,6 +34,10 @@ struct History {
     runs: BTreeMap<(BootId, RunId), Run>,
     /// The run that has written each state.
     writers: BTreeMap<u64, (BootId, RunId)>,
+    /// When each checkpoint was requested.
+    requested: BTreeMap<u64, Timestamp>,
+    /// The states that replacements have written to their forks, even if they failed afterwards.
+    retained: BTreeSet<u64>,
     /// When each replacement last sent its state.
     sent: BTreeMap<u64, Timestamp>,
     ranks: BTreeMap<u64, Rank>,
@@ -89,6 +93,12 @@ impl History {
             | Allowance::DataLoss.when(Some(written) <= self.last_loss)
     }
 
+    /// Returns whether the fork of a replacement has `state`, or a later state of the same run.
+    fn is_retained(&self, state: u64) -> bool {
+        let writer = self.writers.get(&state);
+        self.retained.range(state..).any(|retained| self.writers.get(retained) == writer)
+    }
+
     /// Iterates over `run` and the runs whose state it continues.
     fn lineage<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a Run> {
         std::iter::successors(Some(run), |it| self.runs.get(self.writers.get(&it.inherited?)?))
@@ -132,13 +142,18 @@ impl Replacement {
         if run.is_ordered && !run.is_start_first {
             history.acked.insert(*state, now);
         }
+
+        // The response to a write that preceded a replacement may be late.
+        let is_retained = history.is_retained(*state);
+        let requested = history.requested.get(state).copied().unwrap_or(now);
+
         let fence = history.succeeded.iter().find(|(_, it)| {
             let unknown =
                 Allowance::UnknownMember.when(!run.is_ordered && !it.members.contains(boot));
             let fork =
                 Allowance::ForkedHistory.when(history.continues_concurrent_replacement(&run, it));
-            let allowances = history.allowances(it.sent) | unknown | fork;
-            !self.ledger.accepts(!history.precedes(&run, it.sent), allowances)
+            let allowances = history.allowances(it.sent.min(requested)) | unknown | fork;
+            !self.ledger.accepts(is_retained || !history.precedes(&run, it.sent), allowances)
         });
         let Some(new) = fence.map(|(new, _)| *new) else { return Ok(()) };
         let what = format_args!("checkpoint {state} continues a state that {new} has replaced");
@@ -222,7 +237,12 @@ impl Law for Replacement {
     ) -> Result<(), Violation> {
         match observation {
             Observation::CheckpointRequested(Checkpoint { child, boot, run, state }) => {
-                self.history(child).writers.insert(*state, (*boot, *run));
+                let history = self.history(child);
+                history.writers.insert(*state, (*boot, *run));
+                history.requested.insert(*state, now);
+            }
+            Observation::Retaining { child, state } => {
+                self.history(child).retained.insert(*state);
             }
             Observation::CheckpointAcked(checkpoint) => return self.on_ack(now, checkpoint),
             Observation::Replacing { child, state } => {

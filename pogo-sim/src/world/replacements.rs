@@ -101,6 +101,7 @@ impl World {
             if !is_state_key(&put.key) {
                 let latest = replacement.forks.entry(put.key.clone()).or_default();
                 *latest = state.max(*latest);
+                self.observe(&Observation::Retaining { child, state });
             } else if state == replacement.state && put.expect != Expect::Newer {
                 // A concurrent restore may write the new state back, but without a condition.
                 self.observe_clock(host, &child, state);
