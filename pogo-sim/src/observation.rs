@@ -155,7 +155,12 @@ pub enum Observation {
     /// An operator's command, such as a restore, is about to write the state record of this child.
     OperatorWritesState(ChildId),
     /// A replacement sends the old state to the backend as a fork.
-    Retaining { child: ChildId, state: u64 },
+    Retaining {
+        /// The child whose state is replaced.
+        child: ChildId,
+        /// The number of the old state.
+        state: u64,
+    },
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

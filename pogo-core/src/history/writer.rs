@@ -36,12 +36,9 @@ pub(crate) struct Author {
     /// Whether a member of 0.2.0 or earlier may write too. Such members stamp their records with their launch time and
     /// boot id, so a successor must do the same to outrank them.
     pub(crate) has_older_member: bool,
-    /// Whether the previous holder crashed before any entry was known, so that no replica has counted that crash.
-    pub(crate) follows_crash: bool,
+    /// The number of previous holders that crashed before any entry was known, and that no replica has counted.
+    pub(crate) early_crashes: u8,
 }
-
-/// The term of the second instance of a life, which outranks an unacknowledged entry of the first.
-const SECOND_TERM: u64 = 2;
 
 /// The reason for an entry, which determines how far it advances the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,8 +164,9 @@ impl Writer {
         let end = deleted.max(replica.head(life).and_then(|head| head.history.life.after));
         life.after = life.after.max(end.filter(|end| *end < life.at));
 
-        if author.follows_crash {
-            self.term = self.term.max(SECOND_TERM);
+        // Such a holder may have left an unacknowledged first entry, which this instance must outrank.
+        if author.early_crashes > 0 {
+            self.term = self.term.max(1 + u64::from(author.early_crashes));
         }
 
         let content = match step {

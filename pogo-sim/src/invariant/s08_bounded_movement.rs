@@ -140,6 +140,34 @@ impl BoundedMovement {
             || self.changed.get(child).is_some_and(|at| *at >= last.since)
     }
 
+    /// Records the quorums that a leaving member takes with it, and the offers that a partition delays.
+    fn track_leaves(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
+        if let Fact::Stopped { host } = fact {
+            // A forgotten member counts towards no quorum (R17).
+            let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
+            let voters = others.filter(|(name, _)| votes(name) && !self.forgotten.contains(*name));
+            self.shrunk.insert(voters.count(), now);
+            // A leaving holder offers its children (R21). A partition can delay that offer until another member has started one.
+            for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {
+                if !self.knowledge.is_connected_since(now, picture) && self.options.balances(child)
+                {
+                    self.offers.insert(child, now);
+                }
+            }
+        }
+
+        // The offers of a leaving member also arrive late if it returns from a partition before it exits.
+        if let Fact::Sees { host, boot, status: Some(MemberStatus::Draining), .. } = fact
+            && picture.hosts.get(host).is_some_and(|observer| !observer.sees_member(*boot))
+        {
+            for (child, _) in picture.ended.keys().filter(|(_, holder)| holder == boot) {
+                if self.options.balances(child) {
+                    self.offers.insert(child, now);
+                }
+            }
+        }
+    }
+
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {
         if started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
@@ -208,29 +236,7 @@ impl Law for BoundedMovement {
         {
             self.fenced.insert(host.clone(), now);
         }
-        if let Fact::Stopped { host } = fact {
-            // A forgotten member counts towards no quorum (R17).
-            let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
-            let voters = others.filter(|(name, _)| votes(name) && !self.forgotten.contains(*name));
-            self.shrunk.insert(voters.count(), now);
-            // A leaving holder offers its children (R21). A partition can delay that offer until another member has started one.
-            for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {
-                if !self.knowledge.is_connected_since(now, picture) && self.options.balances(child)
-                {
-                    self.offers.insert(child, now);
-                }
-            }
-        }
-        // The offers of a leaving member also arrive late if it returns from a partition before it exits.
-        if let Fact::Sees { host, boot, status: Some(MemberStatus::Draining), .. } = fact
-            && picture.hosts.get(host).is_some_and(|observer| !observer.sees_member(*boot))
-        {
-            for (child, _) in picture.ended.keys().filter(|(_, holder)| holder == boot) {
-                if self.options.balances(child) {
-                    self.offers.insert(child, now);
-                }
-            }
-        }
+        self.track_leaves(now, fact, picture);
         if let Fact::Exited { child, .. } = fact
             && let [first, second, ..] = picture.of(child)
         {

@@ -156,9 +156,9 @@ impl SafeStops {
         let holds = self.holds.entry(child.clone()).or_default();
         holds.is_overridden |= now < holds.changing_until;
         holds.writing_until = until;
-        holds
-            .fork_expires
-            .get_or_insert(now.earlier_by(self.options.clock_skew) + self.options.retention);
+
+        let expires = now.earlier_by(self.options.clock_skew) + self.options.retention;
+        holds.fork_expires.get_or_insert(expires);
     }
 
     fn on_failure(&mut self, child: &ChildId) {
@@ -180,7 +180,7 @@ fn instance<'a>(
 /// then expired (R6).
 fn overlooks_last_holder(started: &Started, picture: &Picture) -> bool {
     let Some(last) = picture.last.get(&started.child) else { return false };
-    let (Some(starter), Some(holder)) =
+    let (Some(host), Some(holder)) =
         (picture.hosts.get(&started.host), picture.hosts.get(&last.host))
     else {
         return false;
@@ -188,7 +188,7 @@ fn overlooks_last_holder(started: &Started, picture: &Picture) -> bool {
 
     let is_active =
         holder.boot == last.boot && !holder.leaving && !picture.cordoned.contains_key(&last.host);
-    is_active && last.boot != started.boot && !starter.view.contains_key(&last.boot)
+    is_active && last.boot != started.boot && !host.view.contains_key(&last.boot)
 }
 
 /// Returns whether a fact shows a fault of a member, the network or the store, or an expired drain deadline.

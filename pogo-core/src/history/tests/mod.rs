@@ -41,7 +41,7 @@ const fn author(boot: u128) -> Author {
         boot: BootId::from_random(boot),
         launched: 0,
         has_older_member: false,
-        follows_crash: false,
+        early_crashes: 0,
     }
 }
 

@@ -316,10 +316,10 @@ impl World {
         let Some(run) = run else { return };
         let legacy_clock = self.left.has_old_order.then_some(run.launched);
         let author = Author {
-            follows_crash: false,
             boot: BootId::from_random(u128::from(*boot) + 1),
             launched: legacy_clock.unwrap_or_default(),
             has_older_member: legacy_clock.is_some(),
+            early_crashes: 0,
         };
         let draft =
             Draft { life, needs_quorum, state: vec![run.state].into(), ..draft(Step::Checkpoint) };

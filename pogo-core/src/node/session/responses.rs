@@ -204,9 +204,10 @@ impl Node {
                 let is_releasing = |child: &Child| child.detail().claim.is_releasing();
                 ids.retain(|id| !self.children.get(id).is_some_and(is_releasing));
 
-                let reason = match error {
-                    MembershipError::Ambiguous { .. } => format!("{UNCONFIRMED_CLAIM}: {error}"),
-                    _ => error.to_string(),
+                let reason = if matches!(error, MembershipError::Ambiguous { .. }) {
+                    format!("{UNCONFIRMED_CLAIM}: {error}")
+                } else {
+                    error.to_string()
                 };
                 for id in &ids {
                     self.with_child(id, |view| run::on_claim_error(view, Some(&reason)));

@@ -30,8 +30,8 @@ pub(in crate::node) struct StoredState {
     pub(super) is_repair_refused: bool,
     /// Whether this member owned the child when it was woken, and has seen no holder since.
     is_woken_here: bool,
-    /// Whether the last holder crashed before this member knew of any state. It may have written the first entry.
-    follows_crash: bool,
+    /// The number of holders that crashed before this member knew of any state. One may have written the first entry.
+    early_crashes: u8,
 }
 
 impl StoredState {
@@ -40,7 +40,7 @@ impl StoredState {
         may_be_unannounced: false,
         is_repair_refused: false,
         is_woken_here: false,
-        follows_crash: false,
+        early_crashes: 0,
     };
 
     pub(in crate::node) fn replica(&self) -> Option<&Replica> {
@@ -83,7 +83,7 @@ impl StoredState {
     /// Records that the child has a known holder, which will announce any state it hands over.
     pub(in crate::node) const fn holder_known(&mut self) {
         self.launched_here();
-        self.follows_crash = false;
+        self.early_crashes = 0;
     }
 
     /// Records that this member has launched a run, and so is the known holder.
@@ -97,12 +97,12 @@ impl StoredState {
         self.is_woken_here = false;
         match &mut self.replica {
             Some(replica) => replica.note_failover(),
-            None => self.follows_crash = true,
+            None => self.early_crashes = self.early_crashes.saturating_add(1),
         }
     }
 
-    pub(super) const fn follows_crash(&self) -> bool {
-        self.follows_crash
+    pub(super) const fn early_crashes(&self) -> u8 {
+        self.early_crashes
     }
 
     /// Records that state was written, even if the change feed has not delivered it yet.

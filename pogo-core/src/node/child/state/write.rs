@@ -109,7 +109,7 @@ fn append(
         boot: member.boot,
         launched: local.state.launched(),
         has_older_member,
-        follows_crash: known.follows_crash(),
+        early_crashes: known.early_crashes(),
     };
     let replica = known.replica_mut();
     let draft = Draft { kind, life, step, needs_quorum, state, alarm };
