@@ -135,9 +135,7 @@ impl World {
                 }
                 let failover = self.begin_holds(process, session, &me);
                 capabilities.failover = capabilities.failover.or(failover);
-                // A recent partition may have dropped the member's latest connection attempts.
-                let dialled = self.now.earlier_by(self.options.detection);
-                self.record_undiscovered_peers(host, self.oracle.has_healed_since(dialled));
+                self.record_undiscovered_peers(host, self.may_have_missed_seeds());
                 self.record(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
                 // For a slow process, the in-memory backend's snapshot may already be waiting.
@@ -155,6 +153,14 @@ impl World {
                 self.record(Fact::BackendBroke { host: host.clone(), what });
             }
         }
+    }
+
+    /// Returns whether a recent partition or a slow network may have defeated a member's latest connection attempts.
+    fn may_have_missed_seeds(&self) -> bool {
+        let dialled = self.now.earlier_by(self.options.detection);
+        let handshake = self.delay * 4;
+
+        self.oracle.has_healed_since(dialled) || handshake >= self.options.join_within
     }
 
     /// Records a failed join and schedules a retry.
