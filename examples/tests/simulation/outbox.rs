@@ -120,6 +120,14 @@ fn backup_at_a_random_moment_keeps_the_total() {
     assert!(reports.iter().any(|it| it.has_checked_backup));
 }
 
+/// With these seeds, money moves while the store is read. Few others have a transfer at that moment.
+#[test]
+fn backup_during_transfers_is_from_one_instant() {
+    for seed in [31, 41, 55] {
+        assert!(transfers(seed).backup().run().unwrap().has_checked_backup, "seed {seed}");
+    }
+}
+
 #[test]
 fn wallet_gets_a_refund_if_its_transfer_is_refused() {
     let mut cluster = SimCluster::new(3, 0, || ChildKinds::default().kind(Wallet::kind())).unwrap();
