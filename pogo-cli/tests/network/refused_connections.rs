@@ -289,6 +289,12 @@ fn member_is_not_declared_failed_during_a_short_proxy_outage() {
     let proxy = lan.machine(2).inside(move || open_proxy(before, behind));
     let mut trio = ThreeAgents::new(lan, front, "local");
 
+    // A peer recognizes the proxy by the source of a datagram. Only the reply to such a datagram can reach this member.
+    let received = || trio.lan.machine(2).inside(|| counted("Udp:", "InDatagrams"));
+    eventually("a peer has received a datagram from behind the proxy", WITHIN, || {
+        if received() > 0 { Ok(()) } else { Err("no reply has arrived") }
+    });
+
     let began = now();
     assert!(!proxy.0.recorded().is_empty(), "no connection used the proxy");
     drop(proxy);
