@@ -129,11 +129,11 @@ async fn serve(
     }
 }
 
-/// Reports degraded health, and logs the beginning of an outage.
+/// Reports degraded health, and logs the beginning and the cause of an outage.
 fn report_outage(outage: &mut Outage, shared: &Shared, reason: &str) {
     outage.tell(reason);
-    if outage.should_log(reason, false) {
-        tracing::warn!(target: LOG, member = %shared.me, %reason, "the store is unavailable; retrying");
+    if let Some(message) = outage.warning(reason, false) {
+        tracing::warn!(target: LOG, member = %shared.me, %reason, "{message}");
     }
 }
 

@@ -16,7 +16,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_millis(250);
-/// The shortest time between two log lines about one outage.
+/// The shortest time between two log lines about one outage, after the first two.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Holds a session's current connection to the store, or the reason why there is none.
@@ -193,11 +193,16 @@ impl Outage {
         true
     }
 
-    /// Returns whether to log a failed attempt. That applies to the first of an outage, and to a changed reason if it is
-    /// permanent or a minute has passed.
+    /// Returns the warning to log for a failure, if one is due.
     #[doc(hidden)]
-    pub fn should_log(&mut self, reason: &str, is_permanent: bool) -> bool {
-        self.log.admits(reason, is_permanent)
+    pub fn warning(&mut self, reason: &str, is_permanent: bool) -> Option<&'static str> {
+        let message = if self.log.is_empty() {
+            "the store is unavailable; retrying"
+        } else {
+            "the store is still unavailable"
+        };
+
+        self.log.admits(reason, is_permanent).then_some(message)
     }
 
     /// Ends the outage and emits a `Healthy` event.
@@ -210,7 +215,8 @@ impl Outage {
     }
 }
 
-/// The latest log line about an outage. A server that restarts gives several reasons within seconds.
+/// The reason in the latest log line about an outage, and the earliest time of the next line. A server that restarts gives
+/// several reasons within seconds.
 #[derive(Debug)]
 pub(crate) struct OutageLog(Option<(String, Instant)>);
 
@@ -219,14 +225,21 @@ impl OutageLog {
         Self(None)
     }
 
-    /// See [`Outage::should_log`].
+    const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns whether to log a failure. That applies to the first two reasons of an outage, because the first one usually
+    /// says only how the connection broke. A later reason must be permanent, or a minute must have passed.
     pub(crate) fn admits(&mut self, reason: &str, is_permanent: bool) -> bool {
-        let is_due = self.0.as_ref().is_none_or(|(logged, at)| {
-            logged != reason && (is_permanent || at.elapsed() >= LOG_INTERVAL)
+        let now = Instant::now();
+        let is_due = self.0.as_ref().is_none_or(|(logged, earliest)| {
+            logged != reason && (is_permanent || now >= *earliest)
         });
 
         if is_due {
-            self.0 = Some((reason.to_owned(), Instant::now()));
+            let earliest = if self.is_empty() { now } else { now + LOG_INTERVAL };
+            self.0 = Some((reason.to_owned(), earliest));
         }
         is_due
     }
@@ -247,4 +260,24 @@ impl Drop for AbortOnDrop {
 /// Locks the mutex, ignoring poisoning. Backends never leave locked data partly updated.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn first_two_reasons_are_logged_and_later_ones_once_a_minute() {
+        let mut log = OutageLog::new();
+        assert!(log.admits("broken pipe", false));
+        assert!(!log.admits("broken pipe", false));
+        assert!(log.admits("connection refused", false));
+
+        assert!(!log.admits("timed out", false));
+        assert!(log.admits("wrong password", true));
+
+        tokio::time::advance(LOG_INTERVAL).await;
+        assert!(!log.admits("wrong password", true));
+        assert!(log.admits("timed out", false));
+    }
 }

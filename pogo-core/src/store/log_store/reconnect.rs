@@ -64,8 +64,7 @@ async fn maintain<S: SessionRequests>(
 
             let reason = error.to_string();
             outage.tell(&reason);
-            if outage.should_log(&reason, !error.is_retryable()) {
-                let message = "the store is unavailable; retrying";
+            if let Some(message) = outage.warning(&reason, !error.is_retryable()) {
                 S::log(LogLine { level: Level::WARN, member, message, reason: Some(&reason) });
             }
 
