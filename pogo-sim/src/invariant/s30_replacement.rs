@@ -47,8 +47,8 @@ struct History {
     may_end: bool,
     /// When the backend last lost data. A replacement in progress may have read or written what was lost.
     last_loss: Option<Timestamp>,
-    /// Whether a member has reported a fork since then. A run may have continued from an older entry.
-    has_forked_after_loss: bool,
+    /// When a member last reported a fork after such a loss. A run may have continued from an older entry.
+    last_fork_after_loss: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -91,6 +91,13 @@ impl History {
     fn allowances(&self, written: Timestamp) -> Allowances {
         Allowance::EndedChild.when(self.may_end)
             | Allowance::DataLoss.when(Some(written) <= self.last_loss)
+    }
+
+    /// Returns whether a replacement that was `sent` at that time may have read either branch of a fork. An earlier replacement ends both.
+    fn may_be_forked(&self, sent: Timestamp) -> bool {
+        self.last_fork_after_loss.is_some_and(|forked| {
+            !self.succeeded.values().any(|earlier| forked < earlier.sent && earlier.at < sent)
+        })
     }
 
     /// Returns whether the fork of a replacement has `state`, or a later state of the same run.
@@ -178,7 +185,7 @@ impl Replacement {
         // An earlier replacement has its own fork.
         let is_replacement = retained.is_some_and(|it| history.sent.contains_key(&it));
         let allowances =
-            history.allowances(acked) | Allowance::DataLoss.when(history.has_forked_after_loss);
+            history.allowances(acked) | Allowance::DataLoss.when(history.may_be_forked(sent));
         if self.ledger.accepts(is_replacement || retained >= Some(latest), allowances) {
             return Ok(());
         }
@@ -217,7 +224,7 @@ impl Law for Replacement {
             }
             Fact::HandoverLost { child, .. } => {
                 let history = self.history(child);
-                history.has_forked_after_loss |= history.last_loss.is_some();
+                history.last_fork_after_loss = history.last_loss.map(|_| now);
             }
             Fact::Asked { .. } | Fact::Replied { .. } => {
                 for (child, wanted) in picture.changes_by(fact) {
