@@ -65,6 +65,10 @@ impl Service {
     fn add_workers(&mut self, numbers: Range<u32>, connects: bool) {
         let specs: Vec<_> =
             numbers.map(|number| ChildSpec::new::<Worker>(number, &connects).unwrap()).collect();
+        self.add(specs);
+    }
+
+    fn add(&mut self, specs: Vec<ChildSpec>) {
         let member = self.0.supervisor("m0").unwrap();
 
         let outcomes =
@@ -196,6 +200,31 @@ fn hanging_workers_take_turns_with_a_drain_at_a_single_place() {
         "{children:#?}"
     );
     service.await_running(12, SECOND);
+    assert_eq!(service.most_starts(), 1);
+}
+
+/// The moves wait for the hanging worker, which delays their group. Its retry must not wait for them in turn.
+#[test]
+fn move_that_waits_for_its_group_reserves_no_place() {
+    let replica = |number: u32, connects: bool| {
+        ChildSpec::new::<Worker>(number, &connects).unwrap().spread("web")
+    };
+    let mut service = Service::with_limit("store", 1);
+    service.0.drain("m2", SECOND).unwrap();
+    service.add_workers(0..8, false);
+    service.0.run_for(300 * SECOND).unwrap();
+    service.add((10..14).map(|number| replica(number, true)).collect());
+    service.await_running(4, 120 * SECOND);
+
+    service.add(vec![replica(14, false)]);
+    service.0.drain("m1", 3_000 * SECOND).unwrap();
+    service.0.run_for(1_500 * SECOND).unwrap();
+
+    let children = service.children();
+    let is_on_m0 =
+        |child: &ChildInfo| child.member.as_ref().is_some_and(|name| name.as_str() == "m0");
+    assert!(children.iter().all(is_on_m0), "{children:#?}");
+    service.await_running(4, SECOND);
     assert_eq!(service.most_starts(), 1);
 }
 
