@@ -16,7 +16,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_millis(250);
-/// The shortest time between two log lines about one outage, after the first two.
+/// The shortest time between the first two log lines about one outage. A server has usually finished its shutdown by then.
+const FIRST_LOG_INTERVAL: Duration = Duration::from_secs(3);
+/// The shortest time between later lines.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Holds a session's current connection to the store, or the reason why there is none.
@@ -229,8 +231,8 @@ impl OutageLog {
         self.0.is_none()
     }
 
-    /// Returns whether to log a failure. That applies to the first two reasons of an outage, because the first one usually
-    /// says only how the connection broke. A later reason must be permanent, or a minute must have passed.
+    /// Returns whether to log a failure. That applies to the first of an outage, and to a changed reason that is permanent
+    /// or due. The second line is due early, because the first reason usually says only how the connection broke.
     pub(crate) fn admits(&mut self, reason: &str, is_permanent: bool) -> bool {
         let now = Instant::now();
         let is_due = self.0.as_ref().is_none_or(|(logged, earliest)| {
@@ -238,8 +240,8 @@ impl OutageLog {
         });
 
         if is_due {
-            let earliest = if self.is_empty() { now } else { now + LOG_INTERVAL };
-            self.0 = Some((reason.to_owned(), earliest));
+            let interval = if self.is_empty() { FIRST_LOG_INTERVAL } else { LOG_INTERVAL };
+            self.0 = Some((reason.to_owned(), now + interval));
         }
         is_due
     }
@@ -267,12 +269,15 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn first_two_reasons_are_logged_and_later_ones_once_a_minute() {
+    async fn lasting_reason_is_logged_soon_and_later_ones_once_a_minute() {
         let mut log = OutageLog::new();
         assert!(log.admits("broken pipe", false));
-        assert!(!log.admits("broken pipe", false));
+        assert!(!log.admits("shutting down", false));
+
+        tokio::time::advance(FIRST_LOG_INTERVAL).await;
         assert!(log.admits("connection refused", false));
 
+        tokio::time::advance(FIRST_LOG_INTERVAL).await;
         assert!(!log.admits("timed out", false));
         assert!(log.admits("wrong password", true));
 
