@@ -28,8 +28,8 @@ use crate::{
 /// The `tracing` target for the agent's own messages.
 pub(super) const TARGET: &str = "agent";
 /// The default log filter: warnings, member and child events, join progress, the HTTP audit log,
-/// key reloads and program output.
-const DEFAULT_FILTER: &str = "warn,agent=info,pogo::cluster=info,pogo::gossip::join=info,pogo::supervisor::join=info,pogo::http=info,pogo::keys=info,output=info";
+/// key reloads, the end of a store's outage, and program output.
+const DEFAULT_FILTER: &str = "warn,agent=info,pogo::cluster=info,pogo::gossip::join=info,pogo::supervisor::join=info,pogo::http=info,pogo::keys=info,pogo::etcd=info,pogo::postgres=info,pogo::redis=info,output=info";
 /// Maximum number of bytes queued for writing.
 const QUEUE_BYTES: usize = 1024 * 1024;
 /// How long to wait for queued lines at exit.
@@ -172,6 +172,15 @@ mod tests {
 
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
+        }
+    }
+
+    #[test]
+    fn default_filter_shows_the_end_of_an_outage() {
+        let filter: tracing_subscriber::filter::Targets = DEFAULT_FILTER.parse().unwrap();
+
+        for store in ["pogo::etcd", "pogo::postgres", "pogo::redis"] {
+            assert!(filter.would_enable(store, &tracing::Level::INFO), "{store}");
         }
     }
 
