@@ -12,6 +12,7 @@ mod secrets;
 mod spelling;
 mod url;
 mod user_input;
+mod waiver;
 
 use std::{io, sync::Arc};
 
@@ -22,6 +23,7 @@ pub use self::{
     reloading::Reloading,
     secrets::{Login, Tls, TlsFiles},
     url::{BackendUrl, percent_decode},
+    waiver::Waiver,
 };
 use crate::{
     id::{ClusterName, IdError, MemberName},
