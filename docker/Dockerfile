@@ -2,6 +2,9 @@
 # Build the binary and this image with scripts/image.sh.
 FROM scratch
 COPY files/ /
+# Holds the local token, so that `docker exec CONTAINER /pogo` needs no configured one.
+COPY --chown=65534:65534 state/ /state/
+ENV XDG_STATE_HOME=/state
 USER 65534:65534
 EXPOSE 7946/tcp 7946/udp 7900/tcp
 ENTRYPOINT ["/pogo"]

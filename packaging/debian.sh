@@ -89,6 +89,10 @@ cat >"$root/DEBIAN/postinst" <<'TEXT'
 set -e
 if [ "$1" = configure ]; then
     adduser --system --group --quiet --home /var/lib/pogo --no-create-home pogo
+    if [ ! -e /etc/pogo/key ]; then
+        pogo keygen --out /etc/pogo/key >/dev/null
+        chown pogo /etc/pogo/key
+    fi
     # Enabled when it is new; later it stays as the operator left it.
     if deb-systemd-helper --quiet was-enabled pogo.service; then
         deb-systemd-helper enable pogo.service >/dev/null || true
@@ -113,7 +117,7 @@ cat >"$root/DEBIAN/postrm" <<'TEXT'
 #!/bin/sh
 set -e
 if [ "$1" = purge ]; then
-    rm -rf /var/lib/pogo
+    rm -rf /var/lib/pogo /etc/pogo/key
     deb-systemd-helper purge pogo.service >/dev/null || true
 fi
 if [ -d /run/systemd/system ]; then

@@ -4,6 +4,7 @@
 import argparse
 import json
 import re
+import secrets
 import statistics
 import subprocess
 import tempfile
@@ -16,6 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 BATCH = 10_000
+TOKEN = secrets.token_hex(16)
+ENVIRONMENT = {"POGO_LOG": "error", "POGO_HTTP_TOKEN": TOKEN}
 TIMEOUT_SECONDS = 600
 
 
@@ -27,7 +30,8 @@ class Agent:
     def get(self, path: str) -> str:
         """Returns the response body, or an empty string for status 404."""
         try:
-            with urllib.request.urlopen(f"http://{self.http}{path}") as response:
+            request = urllib.request.Request(f"http://{self.http}{path}", headers={"Authorization": f"Bearer {TOKEN}"})
+            with urllib.request.urlopen(request) as response:
                 return str(response.read().decode())
         except urllib.error.HTTPError as error:
             if error.code != 404:
@@ -59,7 +63,7 @@ class Cluster:
         file.write_text(json.dumps([{"id": it, "kind": "idle", "restart": restart} for it in ["always", *ids]]))
         began = time.monotonic()
         command = [self.pogo, "apply", "--prune", "--http", self.agents[0].http, str(file)]
-        subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(command, stdout=subprocess.DEVNULL, env=ENVIRONMENT, check=True)
         seconds = time.monotonic() - began
         self.wait("the children run", lambda agent: agent.runs_exactly(len(ids) + 1))
         return seconds
@@ -87,7 +91,7 @@ def start_cluster(stack: ExitStack, pogo: str, backend: str, retention: str) -> 
         command = [pogo, "agent", "--json", "--until-stdin-closes", "--name", name, "--backend", backend]
         command += ["--http", "127.0.0.1:0", "--config", str(settings)]
         pipe = subprocess.PIPE
-        process = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, env={"POGO_LOG": "error"}))
+        process = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, env=ENVIRONMENT))
         line = process.stdout.readline() if process.stdout else b""
         if not line:
             raise SystemExit(f"agent {name} did not start")

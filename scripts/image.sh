@@ -28,6 +28,7 @@ install -D -m 644 "$certificates" "$context/files/etc/ssl/certs/ca-certificates.
 while IFS= read -r library; do
     install -D "$library" "$context/files$library"
 done < <(ldd "$program" 2>/dev/null | grep -oE '/[^ ]+')
+mkdir "$context/state"
 cp docker/Dockerfile "$context"
 
 # The image says what it was built from; one that is up to date is left alone.

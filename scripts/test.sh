@@ -33,6 +33,9 @@ LINUX_STAGES="counts network wan stores load faults containers browser alerts ve
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 LOGS=$TARGET/test-logs
+# The tests have their own local token, and get no waiver from the caller.
+export XDG_STATE_HOME=$TARGET/test-state
+unset POGO_ACCEPT_LOCAL_CLIENTS POGO_ACCEPT_LOSS
 
 is_soak() {
     [[ ${POGO_SOAK:-} == 1 ]]

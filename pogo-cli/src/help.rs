@@ -6,7 +6,18 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Everyday Commands",
-        &["status", "kinds", "apply", "rollback", "children", "logs", "restart", "top", "agent"],
+        &[
+            "status",
+            "kinds",
+            "apply",
+            "rollback",
+            "children",
+            "logs",
+            "restart",
+            "top",
+            "dashboard",
+            "agent",
+        ],
     ),
     (
         "Change children",

@@ -72,6 +72,10 @@ enum Command {
     /// If the command of a deploy was killed, `half-deployed` takes 30 s to appear. It is omitted if the backend is
     /// degraded, or if the deploy records cannot be read within 3 s.
     Status(client::Target),
+    /// Prints a link that opens the dashboard in a browser
+    ///
+    /// The link contains your token, so do not share it.
+    Dashboard(client::Target),
     Kinds(client::kinds::KindsArgs),
     Retire(client::retire::RetireArgs),
     Wait(client::wait::WaitArgs),
@@ -128,6 +132,7 @@ pub fn main(build: Build) -> ExitCode {
         },
         Command::Sim(args) => simulate(args, build),
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
+        Command::Dashboard(target) => client_exit_code(run(client::dashboard::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
         Command::Client(command) => client_exit_code(run(client::run_with(command, added))),
         Command::Wait(args) => client_exit_code(run(client::wait::run(args))),

@@ -162,11 +162,21 @@ function decode(text) {
   }
 }
 
-addEventListener("hashchange", route);
+/** Takes the token from a link of `pogo dashboard`, and removes it from the address bar. Returns whether there was one. */
+function takeLinkedToken() {
+  const prefix = "#token=";
+  if (!location.hash.startsWith(prefix)) return false;
+  keepToken(decode(location.hash.slice(prefix.length)));
+  history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
+
+addEventListener("hashchange", () => (takeLinkedToken() ? location.reload() : route()));
 // A link within the page is no route.
 for (const link of document.querySelectorAll("[data-skip]")) {
   link.addEventListener("click", (event) => { event.preventDefault(); id(link.dataset.skip).focus(); });
 }
 setInterval(refreshTimes, 1000);
+takeLinkedToken();
 route();
 feed.run();

@@ -57,21 +57,24 @@ pub const DEFAULT_ADDRESS: &str = "127.0.0.1:7900";
 #[doc(alias = "metrics")]
 pub type Figures = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
-/// Settings of the HTTP API. By default, any client on this machine has full access.
+/// Settings of the HTTP API.
+///
+/// Every request needs a token, except for the probes. By default, the API accepts `POGO_HTTP_TOKEN` for full access,
+/// and `POGO_HTTP_READ_TOKEN` for reads. Without a full-access token, it accepts the user's
+/// [local token](crate::Token::local) from clients on loopback. The `pogo` command sends that token by itself.
 ///
 /// # Examples
-/// ```
+/// ```no_run
 /// use pogo_http::{Settings, Token};
 ///
 /// let mut settings = Settings::default();
-/// // Require the token in `POGO_HTTP_TOKEN`, if that variable is set.
-/// settings.tokens.all = Token::find(None)?;
+/// settings.tokens.all = Token::find(Some("/run/secrets/pogo-token".as_ref()))?;
 /// # Ok::<(), pogo_http::TokenError>(())
 /// ```
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The accepted bearer tokens. A full-access token is required on non-loopback addresses.
+    /// The accepted bearer tokens. To listen beyond loopback, a full-access token must be configured.
     pub tokens: Tokens,
     /// Timeout for drain requests that do not specify one. Zero means the backend's default.
     pub drain: Duration,
@@ -99,8 +102,8 @@ impl std::fmt::Debug for Settings {
 pub enum ServeError {
     /// The address is not loopback and no token is configured.
     #[error(
-        "the HTTP API needs a token on the non-loopback address {address}: set one, or listen on \
-         127.0.0.1"
+        "the HTTP API needs a token on the non-loopback address {address}: set POGO_HTTP_TOKEN, \
+         or listen on 127.0.0.1"
     )]
     NoToken {
         /// The requested listen address.
@@ -135,7 +138,7 @@ impl std::fmt::Debug for ServeError {
 /// other supervisor handle.
 ///
 /// # Errors
-/// Returns [`ServeError`] if the address cannot be bound or is not loopback.
+/// As for [`serve_with`].
 pub async fn serve<B>(member: &Supervisor<B>, address: &str) -> Result<Server, ServeError> {
     serve_with(member, address, Settings::default()).await
 }
@@ -143,19 +146,22 @@ pub async fn serve<B>(member: &Supervisor<B>, address: &str) -> Result<Server, S
 /// Like [`serve`], with custom settings.
 ///
 /// # Errors
-/// Returns [`ServeError`] if the address cannot be bound, or if it is not loopback and no token is
-/// set.
+/// Returns [`ServeError`] if the address cannot be bound, if a token is invalid, or if the address is not loopback
+/// and no token is configured.
 pub async fn serve_with<B>(
     member: &Supervisor<B>,
     address: &str,
-    settings: Settings,
+    mut settings: Settings,
 ) -> Result<Server, ServeError> {
+    settings.tokens = settings.tokens.or_from_environment().map_err(ServeError::Token)?;
+
     let listen = |source| ServeError::Listen { address: address.to_owned(), source };
     let listener = TcpListener::bind(address).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     if !address.ip().is_loopback() && settings.tokens.all.is_none() {
         return Err(ServeError::NoToken { address });
     }
+
     let interface = Interface::new(address, settings);
     interface.open(member.over());
     Ok(interface.serve(listener))

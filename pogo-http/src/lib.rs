@@ -47,7 +47,7 @@ mod sharded_status;
 #[cfg(feature = "tls")]
 pub use self::server::tls::{Certificates, TlsError, client_settings};
 pub use self::{
-    auth::token::{Token, TokenError, Tokens},
+    auth::token::{Token, TokenError, Tokens, split_link},
     entity_routes::{EntityRoutes, EntityRoutesError},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
     output::buffers::{Line, Output, Pen},

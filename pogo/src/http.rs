@@ -10,8 +10,10 @@
 //! # }
 //! ```
 //!
-//! The server runs until the returned [`Server`] is dropped. To listen beyond loopback, set a token
-//! in [`Settings`] and call [`serve_with`]. To use an existing axum server instead, see [`router`].
+//! The server runs until the returned [`Server`] is dropped. To use an existing axum server instead, see [`router`].
+//!
+//! The API always needs a token. On the member's machine, the `pogo` command finds one by itself, and `pogo dashboard`
+//! prints a link for the browser. For clients elsewhere, set `POGO_HTTP_TOKEN`. [`Settings`] has the details.
 //!
 //! That API is for operators. To let your own clients call an entity, mount [`EntityRoutes`] behind your authentication:
 //!
@@ -53,8 +55,8 @@ use crate::SupervisorOver;
 
 /// Serves `app` until SIGTERM or Ctrl-C, completes the requests in progress, and then leaves the cluster.
 ///
-/// The API, dashboard and probes of `member` are mounted under `/pogo`. The API requires the token in `POGO_HTTP_TOKEN`.
-/// If that variable is not set, it serves only direct clients on loopback.
+/// The API, dashboard and probes of `member` are mounted under `/pogo`. The API needs a token, as [`Settings`]
+/// describes.
 ///
 /// [`Serving`] has the options, the errors and the order of the shutdown. To use another server, combine [`router`],
 /// [`shutdown_requested`](crate::Supervisor::shutdown_requested) and [`leave`](crate::Supervisor::leave).
@@ -107,7 +109,7 @@ pub async fn serve_with<B>(
 /// Returns the HTTP API and dashboard of `member` as an axum 0.8 router that works under any prefix.
 ///
 /// The application must supply each client's address, as in the example. Otherwise every request
-/// is refused. Without a token, only direct clients on loopback are served. See [`pogo_http::router`]
+/// is refused. The API needs a token, as [`Settings`] describes. See [`pogo_http::router`]
 /// for details.
 ///
 /// # Panics

@@ -316,6 +316,7 @@ stage_api() {
     # With 10 or more examples, Hypothesis searches for slow requests and sometimes fails internally.
     local checks=status_code_conformance,content_type_conformance,response_schema_conformance
     local run=(python_tool schemathesis run pogo-http/assets/openapi.json --url "http://$address" --seed 3
+        --header "Authorization: Bearer $(<"$XDG_STATE_HOME/pogo/token")"
         --continue-on-failure --phases 'examples,coverage,fuzzing' --max-examples 9)
     # A trigger comes first, because it correctly waits 20 s for a child that cannot start.
     "${run[@]}" --checks "not_a_server_error,$checks" --include-path-regex '/trigger$' || status=$?

@@ -59,7 +59,7 @@ pub struct AgentArgs {
     #[arg(long, value_name = "ADDR", value_parser = address)]
     pub http: Option<String>,
     /// File containing the bearer token that HTTP requests need; alternatively, put the token in
-    /// `POGO_HTTP_TOKEN`
+    /// `POGO_HTTP_TOKEN` [default: the token in ~/.local/state/pogo/token, accepted only from loopback]
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
     /// File containing a read-only bearer token; alternatively, put the token in

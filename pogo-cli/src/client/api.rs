@@ -21,8 +21,9 @@ pub(crate) struct Client {
 
 impl Client {
     pub(super) fn of(target: &Target) -> Result<Self, ClientError> {
-        let token = Token::find(target.http_token_file.as_deref())?;
-        let agent = Connection::new(&target.http, token);
+        let (address, linked_token) = pogo_http::split_link(&target.http);
+        let token = linked_token.or(Token::find(target.http_token_file.as_deref())?);
+        let agent = Connection::new(address, token).or_local_token();
         #[cfg(feature = "tls")]
         let agent = agent.with_ca(target.http_ca.as_deref())?;
         Ok(Self { agent, json: target.json })

@@ -42,7 +42,10 @@ pub(crate) struct Connection {
     is_encrypted: bool,
     #[cfg(feature = "tls")]
     trust: Option<Arc<rustls::ClientConfig>>,
+    /// The token that the user has given.
     token: Option<Token>,
+    /// Whether to send the user's local token if `token` is not set.
+    uses_local_token: bool,
     /// The media type of request bodies.
     content_type: &'static str,
     /// How long to retry if the connection is refused.
@@ -80,6 +83,7 @@ impl Connection {
             #[cfg(feature = "tls")]
             trust: None,
             token,
+            uses_local_token: false,
             content_type: "application/json",
             startup_timeout: Duration::ZERO,
         }
@@ -90,6 +94,29 @@ impl Connection {
     pub(super) fn with_ca(self, authority: Option<&std::path::Path>) -> Result<Self, ClientError> {
         let trust = authority.map(pogo_http::client_settings).transpose()?;
         Ok(Self { trust, ..self })
+    }
+
+    /// Sends the user's local token to their own members on this machine, unless another token was given.
+    pub(super) fn or_local_token(self) -> Self {
+        Self { uses_local_token: self.token.is_none(), ..self }
+    }
+
+    /// Returns a link that opens the dashboard with this connection's token.
+    pub(super) async fn dashboard_link(&self) -> Result<String, ClientError> {
+        let scheme = if self.is_encrypted { "https" } else { "http" };
+        let url = format!("{scheme}://{}{}", self.address, self.prefix);
+
+        let token = self.token_for(&self.connect().await?).await;
+        Ok(token.map(|token| token.dashboard_link(&url)).unwrap_or(url))
+    }
+
+    /// Returns the token to send to the other end of `stream`.
+    async fn token_for(&self, stream: &TcpStream) -> Option<Token> {
+        if self.uses_local_token && is_own_process(stream).await {
+            // A member of this user has failed in the same way, and its response gives the remedy.
+            return Token::local().ok();
+        }
+        self.token.clone()
     }
 
     /// Enables connection retries, for an agent that is still starting.
@@ -218,6 +245,7 @@ impl Connection {
         body: Option<(Body, u64)>,
     ) -> Result<Response<Incoming>, ClientError> {
         let stream = self.connect().await?;
+        let token = self.token_for(&stream).await;
         let stream = self.encrypt(stream).await?;
         let client = HttpClient::new(stream).await.map_err(|error| self.broken(&error))?;
 
@@ -231,7 +259,7 @@ impl Connection {
             request =
                 request.header(CONTENT_TYPE, self.content_type).header(CONTENT_LENGTH, *length);
         }
-        if let Some(token) = self.token.as_ref().and_then(Token::to_header) {
+        if let Some(token) = token.as_ref().and_then(Token::to_header) {
             request = request.header(AUTHORIZATION, token);
         }
         let request = request
@@ -309,6 +337,10 @@ impl Connection {
 
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
         match serde_json::from_slice(body) {
+            Ok(Refusal { code, .. }) if code == "unauthorized" && self.uses_local_token => {
+                let error = "a token is needed, because the member has its own token or runs as another user";
+                ClientError::Refused { error: error.to_owned(), code }
+            }
             Ok(Refusal { error, code }) => ClientError::Refused { error, code },
             Err(source) if status.is_success() => {
                 ClientError::Strange { address: self.address.clone(), source }
@@ -333,6 +365,11 @@ impl Connection {
         let source = io::Error::other(error.to_string());
         ClientError::Broken { address: self.address.clone(), source }
     }
+}
+
+/// Returns whether a process of this user on this machine is at the other end of `stream`.
+async fn is_own_process(stream: &TcpStream) -> bool {
+    stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
 }
 
 /// Converts a TLS handshake error into a message for the user.

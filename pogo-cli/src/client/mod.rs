@@ -12,6 +12,7 @@ mod colour;
 mod command;
 mod connection;
 mod control;
+pub(crate) mod dashboard;
 mod display;
 mod drain;
 mod events;

@@ -16,10 +16,12 @@ use crate::text::{duration, label, option_name, target};
 /// Connection and output options shared by all client commands.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// Address (HOST:PORT) or URL of the agent's HTTP API, with its path prefix if it has one
-    #[arg(long, env = "POGO_HTTP", value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
+    /// Address (HOST:PORT) or URL of the agent's HTTP API, with its path prefix if it has one; a dashboard link also
+    /// supplies the token
+    #[arg(long, env = "POGO_HTTP", hide_env_values = true, value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
     pub http: String,
-    /// File containing the agent's bearer token; alternatively, put the token in `POGO_HTTP_TOKEN`
+    /// File containing the agent's bearer token; alternatively, put the token in `POGO_HTTP_TOKEN`. Your own members on this
+    /// machine need neither
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
     /// PEM file with the CA certificate used to verify an HTTPS agent

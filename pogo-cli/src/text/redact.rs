@@ -16,7 +16,11 @@ pub(crate) fn without_passwords(message: &str, inputs: impl IntoIterator<Item = 
     inputs.into_iter().fold(message.to_owned(), |message, input| {
         let secret = match input.split_once("://") {
             Some((_, tail)) if tail.contains('@') => Some(tail),
-            _ => input.to_ascii_lowercase().find("password=").and_then(|at| input.get(at..)),
+            _ => {
+                let lowercase = input.to_ascii_lowercase();
+                let start = lowercase.find("password=").or_else(|| lowercase.find("#token="));
+                start.and_then(|start| input.get(start..))
+            }
         };
         match secret {
             Some(secret) => message.replace(secret, "***"),

@@ -14,7 +14,7 @@ use pogo::{
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
-use super::process::{pogo, wait_for};
+use super::process::{authorized, pogo, wait_for};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Account(u64);
@@ -90,7 +90,7 @@ impl Service {
         let request =
             format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.write_all(request.as_bytes()).unwrap();
+        stream.write_all(authorized(&request).as_bytes()).unwrap();
 
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();

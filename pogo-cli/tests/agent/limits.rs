@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::process::{Agent, Answer, WITHIN, wait_for};
+use super::process::{Agent, Answer, WITHIN, authorized, wait_for};
 
 /// An agent whose process id is known.
 struct Measured {
@@ -97,7 +97,7 @@ fn event_stream_limit_is_enforced() {
     let follow = || {
         let mut stream = TcpStream::connect(&agent.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
-        stream.write_all(request.as_bytes()).unwrap();
+        stream.write_all(authorized(&request).as_bytes()).unwrap();
         let mut status = [0; 12];
         stream.read_exact(&mut status).unwrap();
         (stream, String::from_utf8(status.to_vec()).unwrap())

@@ -1,5 +1,6 @@
 //! End-to-end tests of `pogo agent` and the client commands.
 
+mod access;
 mod apply;
 mod apply_compatibility;
 mod calls;

@@ -16,11 +16,31 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 /// Builds a `pogo` command that does not inherit Pogo's environment variables.
 pub(crate) fn pogo(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pogo"));
-    for variable in ["POGO_NAME", "POGO_BACKEND", "POGO_HTTP", "POGO_HTTP_TOKEN", "POGO_LOG"] {
+    for variable in [
+        "POGO_NAME",
+        "POGO_BACKEND",
+        "POGO_HTTP",
+        "POGO_HTTP_TOKEN",
+        "POGO_LOG",
+        "POGO_ACCEPT_LOCAL_CLIENTS",
+    ] {
         command.env_remove(variable);
     }
     command.args(args).stdin(Stdio::null());
     command
+}
+
+/// Returns the token that members accept by default.
+pub(crate) fn local_token() -> String {
+    pogo::http::Token::local().unwrap().expose().to_owned()
+}
+
+/// Adds the local token to a raw HTTP request, unless it has a token.
+pub(crate) fn authorized(request: &str) -> String {
+    if request.contains("\r\nAuthorization: ") {
+        return request.to_owned();
+    }
+    request.replacen("\r\n", &format!("\r\nAuthorization: Bearer {}\r\n", local_token()), 1)
 }
 
 /// A running agent process, killed on drop.
@@ -100,11 +120,11 @@ impl Agent {
         self.send(&(head + &body))
     }
 
-    /// Sends a raw HTTP request.
+    /// Sends a raw HTTP request, with the local token unless it has another.
     pub(crate) fn send(&self, request: &str) -> Answer {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
-        stream.write_all(request.as_bytes()).unwrap();
+        stream.write_all(authorized(request).as_bytes()).unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{text:?}"));
@@ -118,7 +138,7 @@ impl Agent {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
         let head = format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address);
-        stream.write_all(head.as_bytes()).unwrap();
+        stream.write_all(authorized(&head).as_bytes()).unwrap();
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
         let mut last = Instant::now();
         let mut events = lines.filter_map(move |line| {

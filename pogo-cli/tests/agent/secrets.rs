@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{
     command::shell,
     health_checks::{FOREVER, submit, wait_for_text},
-    process::{Agent, WITHIN, pogo, wait_for},
+    process::{Agent, WITHIN, local_token, pogo, wait_for},
     reload::{ALLOW_SHELL, Member},
 };
 
@@ -32,7 +32,7 @@ fn member_with_tokens(dir: &Path) -> Member {
         ALLOW_SHELL,
         &["--http-token-file", &write, "--http-read-token-file", &read],
     );
-    let mut args = shell(FOREVER);
+    let mut args = shell(&format!("{FOREVER} # {SECRET}"));
     args["env"] = json!({"PASSWORD": SECRET});
     member.agent.done(&[
         "start",
@@ -94,7 +94,7 @@ fn no_route_shows_env_values_to_the_read_token() {
         assert!(!body.contains(SECRET), "{path}: {body}");
     }
     for path in ["/v1/specs", "/v1/children/p", "/v1/children/p/spec"] {
-        assert!(member.agent.send(&get(path, "read")).body.contains(r#""PASSWORD":"<redacted>""#));
+        assert!(member.agent.send(&get(path, "read")).body.contains(r#""env":"<redacted>""#));
         assert!(member.agent.send(&get(path, "write")).body.contains(SECRET));
     }
     for path in [
@@ -233,6 +233,7 @@ fn program_cannot_open_the_environment_or_memory_of_its_agent() {
         "--config",
     ]);
     command.arg(config.path()).env_clear().env("POGO_LOG", "warn").current_dir("/");
+    command.env("POGO_HTTP_TOKEN", local_token());
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chown(config.path(), Some(65_534), None).unwrap();
         command.uid(65_534).gid(65_534);

@@ -4,11 +4,18 @@ use serde_json::{Value, json};
 
 use super::{
     chromium::Page,
-    process::{Agent, wait_for},
+    process::{Agent, pogo, wait_for},
 };
 
+/// Opens the link that `pogo dashboard` prints for `address`.
+pub(crate) fn open_link(address: &str, width: u32) -> Page {
+    let output = pogo(&["dashboard", "--http", address]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    Page::open(String::from_utf8_lossy(&output.stdout).trim(), width)
+}
+
 pub(crate) fn page(agent: &Agent, width: u32) -> Page {
-    let mut page = Page::open(&format!("http://{}/", agent.address), width);
+    let mut page = open_link(&agent.address, width);
     page.wait("document.querySelector('[data-test=connection]')?.dataset.state === 'live'");
     page
 }
@@ -125,6 +132,13 @@ fn page_fits_a_phone_and_controls_have_accessible_names() {
             .map(it => it.outerHTML)",
     );
     assert_eq!(nameless, json!([]), "every control should have an accessible name");
+}
+
+#[test]
+fn token_of_a_link_leaves_the_address_bar() {
+    let agent = Agent::alone();
+    let mut page = page(&agent, 1280);
+    assert_eq!(page.value("location.href"), format!("http://{}/", agent.address));
 }
 
 #[test]

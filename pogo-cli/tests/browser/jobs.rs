@@ -9,6 +9,7 @@ use tokio::{net::TcpListener, runtime::Runtime};
 
 use super::{
     chromium::Page,
+    dashboard::open_link,
     health::wait_for_text,
     process::{pogo, wait_for},
 };
@@ -82,7 +83,7 @@ fn first_screen_has_the_jobs_of_a_service_and_no_shard() {
         runtime.block_on(cart(name).add().within(MINUTE).into_future()).unwrap();
     }
 
-    let mut page = Page::open(&url, 1280);
+    let mut page = open_link(&url, 1280);
     wait_for_text(&mut page, "[data-kind=cart] .shards", "8 of 8 shards running");
     wait_for_text(&mut page, "[data-kind=sync] .tally.running", "8");
     wait_for_text(&mut page, "#total", "10 children on 3 members");

@@ -8,9 +8,9 @@ use tokio::{net::TcpListener, runtime::Runtime};
 
 use super::{
     chromium::Page,
-    dashboard::confirm,
+    dashboard::{confirm, open_link},
     health::wait_for_text,
-    process::{pogo, wait_for},
+    process::{local_token, pogo, wait_for},
 };
 
 /// An on-demand child that goes idle at once.
@@ -56,7 +56,7 @@ fn idle_child_is_not_reported_as_a_problem_by_the_dashboard_or_cli() {
     let (member, address) = serve(&runtime, "idle");
     runtime.block_on(member.start_child(ChildSpec::new::<Room>("x", &()).unwrap())).unwrap();
     let url = format!("http://{address}/acme/admin/");
-    let mut page = Page::open(&url, 1280);
+    let mut page = open_link(&url, 1280);
     wait_for_text(&mut page, "[data-id='room/x']", "idle");
     page.wait("document.querySelector('#problems').hidden");
     assert_eq!(page.value("document.querySelector('#kinds').hidden"), true, "a room is no entity");
@@ -76,7 +76,8 @@ fn dashboard_works_with_and_without_a_trailing_slash() {
     let runtime = Runtime::new().unwrap();
     let (member, address) = serve(&runtime, "app");
     for (path, action, cordoned) in [("admin", "cordon", true), ("admin/", "uncordon", false)] {
-        let mut page = Page::open(&format!("http://{address}/acme/{path}"), 1280);
+        let mut page =
+            Page::open(&format!("http://{address}/acme/{path}#token={}", local_token()), 1280);
         page.wait("document.querySelector('[data-test=connection]')?.dataset.state === 'live'");
         page.wait("document.styleSheets[0]?.cssRules.length > 0");
         confirm(&mut page, &format!("[data-member=a] [data-action={action}]"));

@@ -3,7 +3,6 @@
 use std::{
     ffi::OsStr,
     fs,
-    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
@@ -65,6 +64,5 @@ pub(crate) fn ask<T: Send + 'static>(
     machine: &Namespace,
     query: impl FnOnce(ApiClient) -> T + Send + 'static,
 ) -> T {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 7900));
-    machine.inside(move || query(ApiClient { address, token: None }))
+    machine.inside(move || query(ApiClient::local(7900)))
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
     time::Duration,
 };
 
@@ -19,7 +19,17 @@ pub(crate) struct ApiClient {
     pub(crate) token: Option<String>,
 }
 
+/// Returns the token that agents accept by default.
+pub(crate) fn local_token() -> String {
+    pogo::http::Token::local().expect("no local token").expose().to_owned()
+}
+
 impl ApiClient {
+    /// Creates a client for an agent on loopback that has no configured token.
+    pub(crate) fn local(port: u16) -> Self {
+        Self { address: (Ipv4Addr::LOCALHOST, port).into(), token: Some(local_token()) }
+    }
+
     /// Returns the names of the members that the agent sees.
     pub(crate) fn members(&self) -> io::Result<BTreeSet<String>> {
         let members = self.ask("GET", "/v1/members", &Value::Null)?;

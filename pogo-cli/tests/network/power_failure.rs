@@ -5,7 +5,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, OpenOptions},
     io::Write,
-    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::Stdio,
     sync::{
@@ -54,7 +53,7 @@ impl Rng {
 }
 
 fn interface(at: u16) -> ApiClient {
-    ApiClient { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
+    ApiClient::local(7900 + at)
 }
 
 fn start(machine: &Namespace, dir: &Path, stop: u64) -> Vec<Agent> {

@@ -7,7 +7,6 @@
 use std::{
     collections::BTreeMap,
     fs,
-    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -60,7 +59,7 @@ fn script_count() -> usize {
 }
 
 fn interface(at: u16) -> ApiClient {
-    ApiClient { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
+    ApiClient::local(7900 + at)
 }
 
 impl Cluster {

@@ -1,10 +1,12 @@
 //! Request authorization and audit logging.
 //!
-//! If a token is configured, requests must carry it. Otherwise any local client has access.
+//! Every request needs a token, except for the probes and the dashboard's static files. The module `policy` has the rule.
 //!
 //! A web page can make a browser send requests to loopback. The `Origin` check rejects such
 //! cross-site requests, and the `Host` check prevents DNS rebinding.
 
+mod local_token;
+mod policy;
 mod revocation;
 pub(crate) mod token;
 
@@ -14,7 +16,7 @@ use axum::{
     extract::{Request, State},
     http::{
         HeaderMap, HeaderValue, Method, StatusCode,
-        header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE},
+        header::{HOST, ORIGIN, WWW_AUTHENTICATE},
         uri::Authority,
     },
     middleware::Next,
@@ -22,7 +24,11 @@ use axum::{
 };
 use tokio::sync::watch;
 
-use self::{revocation::run_until_revoked, token::Tokens};
+use self::{
+    policy::{Client, Policy},
+    revocation::run_until_revoked,
+    token::{Token, Tokens},
+};
 use crate::{Interface, LOG, dashboard, error::ApiError};
 
 /// The access level of a request, in increasing order.
@@ -34,16 +40,6 @@ pub(super) enum Access {
     All,
 }
 
-impl Access {
-    /// Returns the access that an `Authorization` header grants, if any.
-    pub(super) fn of(tokens: &Tokens, given: Option<&HeaderValue>) -> Option<Self> {
-        if tokens.all.as_ref().is_none_or(|token| token.is_in(given)) {
-            return Some(Self::All);
-        }
-        tokens.read.as_ref().filter(|token| token.is_in(given)).map(|_| Self::Read)
-    }
-}
-
 /// The client's socket address, stored as a request extension.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClientAddr(pub(super) SocketAddr);
@@ -52,25 +48,26 @@ pub(super) struct ClientAddr(pub(super) SocketAddr);
 #[derive(Debug)]
 pub(super) struct Guard {
     address: SocketAddr,
-    tokens: watch::Sender<Tokens>,
+    policy: watch::Sender<Policy>,
 }
 
 impl Guard {
     pub(super) fn new(address: SocketAddr, tokens: Tokens) -> Self {
-        Self { address, tokens: watch::Sender::new(tokens) }
+        Self { address, policy: watch::Sender::new(Policy::load(tokens)) }
     }
 
     /// Replaces the accepted tokens. Returns whether they changed.
     pub(super) fn change(&self, tokens: Tokens) -> bool {
-        self.tokens.send_if_modified(|known| std::mem::replace(known, tokens) != *known)
+        let policy = Policy::load(tokens);
+        self.policy.send_if_modified(|known| std::mem::replace(known, policy) != *known)
     }
 
-    /// Returns the currently accepted tokens.
-    pub(super) fn tokens(&self) -> Tokens {
-        self.tokens.borrow().clone()
+    /// Returns the token for a read from the API of the member at `peer`.
+    pub(super) fn token_for_peer(&self, peer: SocketAddr) -> Option<Token> {
+        self.policy.borrow().token_for_peer(peer).cloned()
     }
 
-    fn check(&self, path: &str, headers: &HeaderMap) -> Result<Access, ApiError> {
+    fn check(&self, path: &str, headers: &HeaderMap, client: &Client) -> Result<Access, ApiError> {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         if self.address.ip().is_loopback() && !is_loopback_host(host) {
             let error =
@@ -83,19 +80,13 @@ impl Guard {
             let error = "cross-origin requests are not allowed";
             return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_origin", error));
         }
-        let given = headers.get(AUTHORIZATION);
-        let granted = Access::of(&self.tokens.borrow(), given);
-        if let Some(access) = granted {
-            Ok(access)
-        } else if is_public(path, headers) {
-            Ok(Access::Read)
-        } else {
-            let error = if given.is_some() {
-                "invalid bearer token"
-            } else {
-                "a token is needed: send `Authorization: Bearer TOKEN`"
-            };
-            Err(ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", error))
+
+        let policy = self.policy.borrow();
+        match policy.access_of(client) {
+            Some(access) => Ok(access),
+            None if is_probe(path) => Ok(Access::Read),
+            None if is_public(path, headers) && policy.has_token_for(client) => Ok(Access::Read),
+            None => Err(policy.refusal(client)),
         }
     }
 }
@@ -127,7 +118,7 @@ fn is_same_origin(origin: &str, host: &str) -> bool {
 }
 
 /// Returns whether a `Host` header names loopback. The port is ignored to allow port forwarding.
-pub(super) fn is_loopback_host(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     if host.contains('@') {
         return false;
@@ -168,16 +159,19 @@ pub(super) async fn authorize(
     let path = request.uri().path().to_owned();
     // `then_some` would create and drop the entry for reads too, which would log them.
     let mut audit = (!only_reads).then(|| AuditEntry { method, path, from, status: None });
-    let access = api.guard().check(request.uri().path(), request.headers());
+
+    let client = Client::of(from, request.headers());
+    let access = api.guard().check(request.uri().path(), request.headers(), &client);
     let access = access.and_then(|access| {
         if only_reads || access == Access::All { Ok(access) } else { Err(ApiError::read_only()) }
     });
+
     let response = match access {
         Ok(_) if is_public(request.uri().path(), request.headers()) => next.run(request).await,
         Ok(access) => {
             request.extensions_mut().insert(access);
-            let tokens = api.guard().tokens.subscribe();
-            let response = run_until_revoked(tokens, access, request, next).await;
+            let policy = api.guard().policy.subscribe();
+            let response = run_until_revoked(policy, client, access, request, next).await;
             response.unwrap_or_else(|| refuse(revoked(only_reads)))
         }
         Err(error) => refuse(error),
@@ -209,10 +203,24 @@ fn refuse(error: ApiError) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Token, *};
+    use super::*;
+
+    const TOKEN: (&str, &str) = ("authorization", "Bearer s3cret");
 
     fn tokens(all: &str) -> Tokens {
         Tokens { all: Token::new(all.to_owned()), read: Token::new("look".to_owned()) }
+    }
+
+    fn check(
+        guard: &Guard,
+        path: &str,
+        headers: &[(&'static str, &str)],
+    ) -> Result<Access, &'static str> {
+        let headers: HeaderMap = headers
+            .iter()
+            .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+            .collect();
+        guard.check(path, &headers, &Client::of(None, &headers)).map_err(|error| error.code)
     }
 
     fn refusal(
@@ -220,31 +228,29 @@ mod tests {
         path: &str,
         headers: &[(&'static str, &str)],
     ) -> Option<&'static str> {
-        let headers =
-            headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-        guard.check(path, &headers.collect()).err().map(|error| error.code)
+        check(guard, path, headers).err()
     }
 
     #[test]
     fn loopback_server_accepts_only_loopback_hosts() {
-        let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), Tokens::default());
+        let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), tokens("s3cret"));
         for host in ["127.0.0.1:7900", "localhost:7900", "LOCALHOST", "[::1]:7900", "127.0.0.1:80"]
         {
-            assert_eq!(refusal(&guard, "/", &[("host", host)]), None, "{host}");
+            assert_eq!(refusal(&guard, "/", &[("host", host), TOKEN]), None, "{host}");
         }
         for host in
             ["evil.example:7900", "10.0.0.1:7900", "", "localhost.evil.example", "a@localhost"]
         {
-            assert_eq!(refusal(&guard, "/", &[("host", host)]), Some("bad_host"), "{host}");
+            assert_eq!(refusal(&guard, "/", &[("host", host), TOKEN]), Some("bad_host"), "{host}");
         }
         assert_eq!(refusal(&guard, "/", &[]), Some("bad_host"));
     }
 
     #[test]
     fn cross_origin_requests_are_rejected() {
-        let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), Tokens::default());
+        let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), tokens("s3cret"));
         let ask = |origin| {
-            let headers = [("host", "localhost:7900"), ("origin", origin)];
+            let headers = [("host", "localhost:7900"), ("origin", origin), TOKEN];
             refusal(&guard, "/v1/members/a/drain", &headers)
         };
         assert_eq!(ask("http://localhost:7900"), None);
@@ -323,11 +329,7 @@ mod tests {
     #[test]
     fn read_token_and_static_files_get_read_access() {
         let guard = Guard::new("0.0.0.0:7900".parse().unwrap(), tokens("s3cret"));
-        let check = |path, headers: &[(&'static str, &str)]| {
-            let headers =
-                headers.iter().map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
-            guard.check(path, &headers.collect()).map_err(|error| error.code)
-        };
+        let check = |path, headers: &[(&'static str, &str)]| check(&guard, path, headers);
         let host = ("host", "pogo.example");
         let bearer = |token| [host, ("authorization", token)];
         assert_eq!(check("/v1/children", &bearer("Bearer s3cret")), Ok(Access::All));

@@ -9,7 +9,6 @@ use std::{
 use axum::{
     body::{Body, Bytes},
     extract::Request,
-    http::header::AUTHORIZATION,
     middleware::Next,
     response::Response,
 };
@@ -17,22 +16,25 @@ use futures_util::{FutureExt, future::BoxFuture};
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::watch;
 
-use super::{Access, token::Tokens};
+use super::{
+    Access,
+    policy::{Client, Policy},
+};
 
 /// Handles `request` for as long as its token grants `access`.
 ///
 /// Returns `None` if the token is revoked before the response begins. After that, the body fails,
 /// which closes the connection. A client therefore cannot mistake a partial body for a whole one.
 pub(super) async fn run_until_revoked(
-    mut tokens: watch::Receiver<Tokens>,
+    mut policy: watch::Receiver<Policy>,
+    client: Client,
     access: Access,
     request: Request,
     next: Next,
 ) -> Option<Response> {
-    let given = request.headers().get(AUTHORIZATION).cloned();
     let mut revoked = async move {
-        let is_revoked = |tokens: &Tokens| Access::of(tokens, given.as_ref()) < Some(access);
-        let is_final = tokens.wait_for(is_revoked).await.is_err();
+        let is_revoked = |policy: &Policy| policy.access_of(&client) < Some(access);
+        let is_final = policy.wait_for(is_revoked).await.is_err();
         if is_final {
             pending::<()>().await;
         }

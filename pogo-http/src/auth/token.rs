@@ -5,10 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::BASE32_DNSSEC;
 use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
 use pogo_core::runtime::BackendUrl;
 
-use crate::text::{limits, read, variable};
+use crate::text::{limits, read, segment, variable};
 
 /// The prefix of a bearer token in an `Authorization` header.
 const SCHEME: &str = "Bearer ";
@@ -18,13 +20,29 @@ const VARIABLE: &str = "POGO_HTTP_TOKEN";
 /// The environment variable for the read-only token.
 const READ_VARIABLE: &str = "POGO_HTTP_READ_TOKEN";
 
-/// The accepted bearer tokens. If `all` is `None`, requests need no token.
+/// The part of a dashboard link that precedes the token. A browser sends no fragment to the server.
+const LINK_FRAGMENT: &str = "#token=";
+
+/// The accepted bearer tokens. A token that is `None` is read from its environment variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tokens {
-    /// The token that grants full access.
+    /// The token that grants full access. The default is `POGO_HTTP_TOKEN`, or else the [local token](Token::local).
     pub all: Option<Token>,
-    /// The token that grants read-only access.
+    /// The token that grants read-only access. The default is `POGO_HTTP_READ_TOKEN`.
     pub read: Option<Token>,
+}
+
+impl Tokens {
+    /// Reads the tokens that are not set from their environment variables.
+    pub(crate) fn or_from_environment(mut self) -> Result<Self, TokenError> {
+        if self.all.is_none() {
+            self.all = Token::find(None)?;
+        }
+        if self.read.is_none() {
+            self.read = Token::find_for_readers(None)?;
+        }
+        Ok(self)
+    }
 }
 
 /// A secret bearer token. Its `Debug` output is redacted.
@@ -51,6 +69,27 @@ pub enum TokenError {
         /// The file or environment variable that contained the token.
         place: String,
     },
+    /// The user has no directory for the local token.
+    #[error("cannot store the local HTTP token, because neither HOME nor XDG_STATE_HOME is set")]
+    NoHome,
+    /// The file of the local token cannot be created.
+    #[error("cannot create the local HTTP token in {}: {source}", path.display())]
+    Unwritable {
+        /// The path of the token file.
+        path: PathBuf,
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// The file of the local token belongs to another user, or other users have access to it.
+    #[error(
+        "another user has access to the local HTTP token in {}: delete that file, or set \
+         XDG_STATE_HOME to a directory of this user",
+        path.display()
+    )]
+    Exposed {
+        /// The path of the token file.
+        path: PathBuf,
+    },
 }
 
 impl Token {
@@ -58,6 +97,14 @@ impl Token {
     pub fn new(text: String) -> Option<Self> {
         let is_good = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         is_good.then_some(Self(text))
+    }
+
+    /// Generates a token with 128 random bits.
+    ///
+    /// # Errors
+    /// Fails if the system's random number generator is unavailable.
+    pub fn generate() -> io::Result<Self> {
+        Ok(Self(BASE32_DNSSEC.encode(&pogo_core::backend::random::<16>()?)))
     }
 
     /// Loads the token from `file` if given, and otherwise from `POGO_HTTP_TOKEN` if set.
@@ -79,21 +126,32 @@ impl Token {
     }
 
     fn find_at(file: Option<&Path>, name: &str) -> Result<Option<Self>, TokenError> {
-        let (text, place) = match file {
-            Some(path) => {
-                let text = read(path, limits::TOKEN)
-                    .map_err(|source| TokenError::Unreadable { path: path.to_owned(), source })?;
-                (text, path.display().to_string())
-            }
-            None => match variable(name) {
-                Some(text) => (text, name.to_owned()),
-                None => return Ok(None),
-            },
-        };
-        let text = BackendUrl::plain(&text);
+        match file {
+            Some(path) => Self::read_file(path).map(Some),
+            None => variable(name).map(|text| Self::parse(&text, name)).transpose(),
+        }
+    }
+
+    pub(super) fn read_file(path: &Path) -> Result<Self, TokenError> {
+        let text = read(path, limits::TOKEN)
+            .map_err(|source| TokenError::Unreadable { path: path.to_owned(), source })?;
+        Self::parse(&text, path.display())
+    }
+
+    fn parse(text: &str, place: impl fmt::Display) -> Result<Self, TokenError> {
+        let text = BackendUrl::plain(text);
         Self::new(after_scheme(text).unwrap_or(text).to_owned())
-            .map(Some)
-            .ok_or(TokenError::Text { place })
+            .ok_or_else(|| TokenError::Text { place: place.to_string() })
+    }
+
+    /// Returns the secret itself. Do not log it.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns a link that opens the dashboard at `url` with this token.
+    pub fn dashboard_link(&self, url: &str) -> String {
+        format!("{url}{LINK_FRAGMENT}{}", segment(&self.0))
     }
 
     /// Returns whether an `Authorization` header contains this token.
@@ -115,6 +173,12 @@ impl Token {
         header.set_sensitive(true);
         Some(header)
     }
+}
+
+/// Splits a [dashboard link](Token::dashboard_link) into its URL and its token. Any other URL has no token.
+pub fn split_link(link: &str) -> (&str, Option<Token>) {
+    let Some((url, encoded)) = link.split_once(LINK_FRAGMENT) else { return (link, None) };
+    (url, Token::new(percent_decode_str(encoded).decode_utf8_lossy().into_owned()))
 }
 
 /// Strips the `Bearer` prefix, which is case-insensitive (RFC 9110).
@@ -149,6 +213,15 @@ mod tests {
         for header in ["Bearerabc", "Basic abc", "Bearer", "Bearer ab", "Bearer abcd"] {
             assert!(!token.is_in(Some(&HeaderValue::from_static(header))), "{header}");
         }
+    }
+
+    #[test]
+    fn any_token_round_trips_through_a_link() {
+        for token in [Token::generate().unwrap(), Token::new("a+/=#%&".to_owned()).unwrap()] {
+            let link = token.dashboard_link("http://localhost:3000/pogo");
+            assert_eq!(split_link(&link), ("http://localhost:3000/pogo", Some(token)));
+        }
+        assert_eq!(split_link("localhost:7900"), ("localhost:7900", None));
     }
 
     #[test]

@@ -79,9 +79,7 @@ async fn send(
 ) -> Result<Response, Box<dyn std::error::Error + Send + Sync>> {
     let stream = TcpStream::connect(address).await?;
     let request = Request::get(path).header(HOST, address.to_string());
-    let tokens = api.guard().tokens();
-    // Logs need only read access, so prefer the read-only token.
-    let token = tokens.read.or(tokens.all).and_then(|token| token.to_header());
+    let token = api.guard().token_for_peer(address).and_then(|token| token.to_header());
     let request = match token {
         Some(token) => request.header(AUTHORIZATION, token),
         None => request,

@@ -4,6 +4,8 @@ use std::{env, ffi::OsStr, str::FromStr, time::Duration};
 
 use pogo_core::runtime::BackendUrl;
 
+use crate::split_link;
+
 /// The longest accepted duration. The limit prevents overflow when a duration is added to a time.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
@@ -51,11 +53,18 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses an agent's address or URL into `HOST:PORT`, or `https://HOST:PORT` for HTTPS. A path prefix
-/// is preserved. A URL with a prefix belongs to an application's server, and may omit port 80 or 443.
+/// is preserved. A URL with a prefix belongs to an application's server, and may omit port 80 or 443. The token of
+/// a dashboard link is preserved too.
 ///
 /// # Errors
 /// Fails if the scheme, host, port or path is invalid.
 pub fn target(text: &str) -> Result<String, String> {
+    let (url, token) = split_link(BackendUrl::plain(text));
+    let url = target_url(url)?;
+    Ok(token.map(|token| token.dashboard_link(&url)).unwrap_or(url))
+}
+
+fn target_url(text: &str) -> Result<String, String> {
     let plain = BackendUrl::plain(text);
     let (scheme, rest) = plain.split_once("://").unwrap_or(("", plain));
     let rest = rest.trim_end_matches('/');

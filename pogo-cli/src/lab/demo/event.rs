@@ -49,7 +49,7 @@ pub(crate) struct Ready {
     /// Time from the start request until the last child was running.
     #[serde(rename = "all_running_ms")]
     pub(crate) all_running: Millis,
-    /// The dashboard URL of one member, valid while that member is up.
+    /// A link to the dashboard of one member, with the demo's token. It is valid while that member is up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dashboard: Option<String>,
 }

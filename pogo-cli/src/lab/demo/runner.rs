@@ -13,7 +13,7 @@ use super::{
     event::{Event, Fallen, Killed, Millis, Up},
     workload::Workload,
 };
-use crate::run_tracker::Ledger;
+use crate::{lab::local_cluster, run_tracker::Ledger};
 
 /// A demo event and its time on the ledger's clock.
 pub(crate) type TimedEvent = (Duration, Event);
@@ -124,7 +124,7 @@ impl<C: DemoCluster> Runner<C> {
         }
         // Link to the dashboard of the member that will be killed last.
         let process = self.plan.members.last().and_then(|name| self.cluster.process(name));
-        let dashboard = process.map(|process| format!("http://{}", process.http));
+        let dashboard = process.and_then(|process| local_cluster::dashboard_link(process.http));
         let (workload, ready) =
             W::start(settings, &mut self.cluster, &self.plan, dashboard).await?;
         self.emit(ready);

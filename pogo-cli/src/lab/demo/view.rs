@@ -16,6 +16,7 @@ use super::{
     styled_line::{Line, Style, truncate},
     wallets::{WalletEvent, WalletsFrame},
 };
+use crate::lab::local_cluster::dashboard_link;
 
 /// The display state accumulated from demo events.
 #[derive(Debug)]
@@ -165,10 +166,16 @@ impl View {
                 .with(Style::Plain, format!("{children:>8}  "))
                 .with(style, bar);
             if let Some(ProcessInfo { pid, http }) = self.processes.get(name) {
-                line = line.with(Style::Dim, format!("  {pid:>8}  http://{http}"));
+                line = line.with(Style::Dim, format!("  {pid:>8}  {http}"));
             }
             lines.push(line);
         }
+
+        let process = self.processes.values().next_back();
+        let link = process.and_then(|process| dashboard_link(process.http));
+        lines.extend(
+            link.map(|link| Line::default().with(Style::Plain, format!(" dashboard: {link}"))),
+        );
         lines
     }
 
@@ -321,11 +328,9 @@ mod tests {
                 process: Some(ProcessInfo { pid: 4711, http: ([127, 0, 0, 1], 7900).into() }),
             }),
         );
-        assert_eq!(
-            state(&view),
-            ["pogo-1", "up", "2", "████████", "4711", "http://127.0.0.1:7900"]
-        );
+        assert_eq!(state(&view), ["pogo-1", "up", "2", "████████", "4711", "127.0.0.1:7900"]);
         let all = text(&view, &frame, 50).join("\n");
+        assert!(all.contains("dashboard: http://127.0.0.1:7900#token="), "{all}");
         assert!(
             all.contains("01:23") && all.contains("6 of 6 running") && all.contains("1 killed"),
             "{all}"

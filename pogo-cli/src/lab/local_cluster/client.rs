@@ -1,15 +1,24 @@
 //! HTTP client for the agents that the demo and benchmarks start.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::LazyLock};
 
 use hyper::Method;
-use pogo::{ChildSpec, MemberView};
+use pogo::{ChildSpec, MemberView, http::Token};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     client::{ClientError, Connection},
     text::segment,
 };
+
+/// The token of all agents that this process starts. The demo prints it, so it must not be the user's local token.
+/// Without a source of randomness there is none, and no agent can start either.
+pub(super) static TOKEN: LazyLock<Option<Token>> = LazyLock::new(|| Token::generate().ok());
+
+/// Returns a link that opens the dashboard of the agent at `address`.
+pub(crate) fn dashboard_link(address: SocketAddr) -> Option<String> {
+    TOKEN.as_ref().map(|token| token.dashboard_link(&format!("http://{address}")))
+}
 
 /// A client for one agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +116,6 @@ impl Client {
     }
 
     fn connection(self) -> Connection {
-        Connection::new(&self.address.to_string(), None)
+        Connection::new(&self.address.to_string(), TOKEN.clone())
     }
 }

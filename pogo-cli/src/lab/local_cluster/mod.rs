@@ -27,12 +27,12 @@ use tempfile::TempDir;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::address::with_calls;
 use self::{
     address::Ports,
     process::{Launch, Process},
     run_log_reader::SpanReader,
 };
+pub(crate) use self::{address::with_calls, client::dashboard_link};
 pub use self::{
     address::{Template, TemplateError},
     client::{Client, Count},

@@ -15,7 +15,7 @@ use std::{
 use serde::Deserialize;
 use tokio::{sync::oneshot, task::spawn_blocking, time::timeout};
 
-use super::FleetError;
+use super::{FleetError, client::TOKEN};
 use crate::clock::monotonic;
 
 /// The parameters for spawning an agent.
@@ -184,6 +184,7 @@ fn spawn(launch: &Launch<'_>) -> io::Result<Child> {
             command.env_remove(variable);
         }
     }
+    command.envs(TOKEN.as_ref().map(|token| ("POGO_HTTP_TOKEN", token.expose())));
     // Use a new process group, so that Ctrl-C reaches only this process.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);

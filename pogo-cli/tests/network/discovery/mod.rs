@@ -17,6 +17,7 @@ use self::name_server::NameServer;
 use crate::{
     agent::{Agent, ask},
     documented_commands,
+    http::local_token,
     lan::Lan,
     wait::eventually,
 };
@@ -62,8 +63,10 @@ impl Hosts {
         let base = self.dir.path().join(name(at));
         // Use `exec` so that the cleanup kills the agent and not just its shell.
         let commands = commands.replace("pogo agent", "exec pogo agent");
-        let shell =
+        let mut shell =
             documented_commands::fresh_shell(machine.program("bash"), self.dir.path(), &commands);
+        // The shell has its own home directory, and so another local token.
+        shell.env("POGO_HTTP_TOKEN", local_token());
         self.agents.push(Agent::run(machine, shell, &base));
     }
 

@@ -19,7 +19,7 @@ use self::{
     listener::AbortableListener,
     stage::{Stage, apply_stage, reached},
 };
-use crate::{LOG, ServeError, Settings, Token, TokenError, Tokens, router};
+use crate::{LOG, ServeError, Settings, router};
 
 const DEFAULT_PREFIX: &str = "/pogo";
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,10 +50,8 @@ pub fn serve_until_shutdown<B>(
 ///
 /// # Access
 ///
-/// The API requires the token in `POGO_HTTP_TOKEN`. It also accepts `POGO_HTTP_READ_TOKEN` for reads. Without a
-/// full-access token, it serves only direct clients on loopback, so always set one behind a reverse proxy. The probes
-/// need no token. The application's middleware does not apply to Pogo's routes, and the tokens do not protect the
-/// application's routes.
+/// The API needs a token, as [`Settings`] describes. The probes need none. The application's middleware does not apply
+/// to Pogo's routes, and the tokens do not protect the application's routes.
 ///
 /// # Shutdown
 ///
@@ -135,7 +133,8 @@ impl Serving {
     }
 
     async fn run(mut self) -> Result<Option<DrainReport>, ServeError> {
-        complete_from_environment(&mut self.settings.tokens).map_err(ServeError::Token)?;
+        self.settings.tokens =
+            self.settings.tokens.or_from_environment().map_err(ServeError::Token)?;
         let shutdown_requested = shutdown_requested(&self.member, self.signal);
         let (stage, current_stage) = watch::channel(Stage::Serving);
 
@@ -185,16 +184,6 @@ impl fmt::Debug for Serving {
             .field("prefix", &self.prefix)
             .finish_non_exhaustive()
     }
-}
-
-fn complete_from_environment(tokens: &mut Tokens) -> Result<(), TokenError> {
-    if tokens.all.is_none() {
-        tokens.all = Token::find(None)?;
-    }
-    if tokens.read.is_none() {
-        tokens.read = Token::find_for_readers(None)?;
-    }
-    Ok(())
 }
 
 /// Like [`Supervisor::shutdown_requested`], but `signal` can replace the signals of the operating system.

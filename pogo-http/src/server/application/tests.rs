@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::Token;
 
 const WITHIN: Duration = Duration::from_secs(30);
 /// A timeout that no test can wait for.
@@ -63,6 +64,10 @@ impl Service {
     async fn exit(&mut self) -> Option<DrainReport> {
         timeout(WITHIN, &mut self.server).await.expect("the server should exit").unwrap().unwrap()
     }
+}
+
+fn local_token_header() -> String {
+    format!("Authorization: Bearer {}\r\n", Token::local().unwrap().expose())
 }
 
 async fn read_status(stream: &mut TcpStream) -> String {
@@ -147,7 +152,7 @@ async fn endless_stream_and_hanging_handler_are_aborted_after_the_timeout() {
 async fn dashboard_and_idle_connection_do_not_delay_the_exit() {
     let mut service = Service::start(Router::new(), |serving| serving).await;
     let _idle = TcpStream::connect(service.address).await.unwrap();
-    let mut dashboard = service.send("/pogo/v1/live", "").await;
+    let mut dashboard = service.send("/pogo/v1/live", &local_token_header()).await;
     assert_eq!(read_status(&mut dashboard).await, "200");
 
     service.signal.notify_one();
@@ -163,12 +168,15 @@ async fn server_exits_when_the_supervisor_stops() {
 }
 
 #[tokio::test]
-async fn api_refuses_a_proxied_client_without_a_token() {
+async fn api_refuses_a_proxied_client_unless_a_token_is_configured() {
     const PROXIED: &str = "X-Forwarded-For: 192.0.2.1\r\n";
     let service = Service::start(Router::new(), |serving| serving).await;
+    let token = local_token_header();
 
-    assert_eq!(service.status("/pogo/v1/members", "").await, "200");
-    assert_eq!(service.status("/pogo/v1/members", PROXIED).await, "403");
+    // This is how a request looks behind nginx with its default settings.
+    assert_eq!(service.status("/pogo/v1/members", "").await, "401");
+    assert_eq!(service.status("/pogo/v1/members", &token).await, "200");
+    assert_eq!(service.status("/pogo/v1/members", &(token + PROXIED)).await, "403");
     assert_eq!(service.status("/pogo/readyz", PROXIED).await, "200");
 }
 

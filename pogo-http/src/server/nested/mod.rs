@@ -11,7 +11,7 @@ use std::{
 use axum::{
     Router,
     extract::{ConnectInfo, FromRequestParts, OriginalUri, Request, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header::HOST, request::Parts},
+    http::{HeaderValue, StatusCode, header::HOST, request::Parts},
     response::Response,
     routing::any,
 };
@@ -19,14 +19,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use pogo_core::runtime::Supervisor;
 
-use crate::{
-    Interface, Settings,
-    auth::{ClientAddr, is_loopback_host, is_probe},
-    error::ApiError,
-};
-
-/// Headers that show that a reverse proxy sent the request on behalf of another client.
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+use crate::{Interface, Settings, auth::ClientAddr, error::ApiError};
 
 /// Returns a member's HTTP API and dashboard as an axum 0.8 router.
 ///
@@ -34,8 +27,8 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 /// a trailing slash. [`Router::nest`] also works, but matches the prefix only as it is written.
 ///
 /// The application must supply each client's address, as in the example. Otherwise every request
-/// is refused. If `settings` has no full-access token, only direct clients on loopback are served.
-/// The probes respond to any address. Always set a token behind a reverse proxy.
+/// is refused. The API needs a token, as [`Settings`] describes. If a token in the environment is invalid, the
+/// router logs an error, and serves only the probes.
 ///
 /// TLS, connection limits and write timeouts are up to the application's server, so the certificates
 /// in `settings` do not apply to incoming requests. The router keeps the member alive, like any other
@@ -55,11 +48,10 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 /// # }
 /// ```
 pub fn router<B>(member: &Supervisor<B>, settings: Settings) -> Router {
-    let is_local_only = settings.tokens.all.is_none();
-    // The listen address is unknown, so `check_local` takes the place of the checks that depend on it.
+    // The listen address is unknown, so any host name is valid for a client that has a configured token.
     let api = Interface::new((Ipv4Addr::UNSPECIFIED, 0).into(), settings);
     api.open(member.over());
-    let nested = Nested { routes: TowerToHyperService::new(api.router()), api, is_local_only };
+    let nested = Nested { routes: TowerToHyperService::new(api.router()), api };
     Router::new()
         .route("/", any(handle))
         .route("/{*pogo_path}", any(handle))
@@ -69,7 +61,6 @@ pub fn router<B>(member: &Supervisor<B>, settings: Settings) -> Router {
 struct Nested {
     api: Interface,
     routes: TowerToHyperService<Router>,
-    is_local_only: bool,
 }
 
 impl Drop for Nested {
@@ -90,9 +81,6 @@ async fn handle(
     {
         parts.headers.insert(HOST, host);
     }
-    if nested.is_local_only && !is_probe(parts.uri.path()) {
-        check_local(peer, &parts.headers)?;
-    }
     // The extensions include the path parameters of the prefix, which the routes would take for their own.
     parts.extensions.clear();
     parts.extensions.insert(original);
@@ -108,21 +96,4 @@ async fn peer_address(parts: &mut Parts) -> Result<SocketAddr, ApiError> {
                      `into_make_service_with_connect_info::<SocketAddr>()`";
         ApiError::new(StatusCode::FORBIDDEN, "no_peer_address", error)
     })
-}
-
-/// Refuses remote clients, proxied requests and DNS rebinding.
-fn check_local(peer: SocketAddr, headers: &HeaderMap) -> Result<(), ApiError> {
-    let is_proxied = PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
-    if is_proxied || !peer.ip().to_canonical().is_loopback() {
-        let error = "remote and proxied clients need a token, but none is configured: set \
-                     `Settings::tokens` in the application";
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "local_only", error));
-    }
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if !is_loopback_host(host) {
-        let error =
-            format!("Host header {host:?} is not a loopback name: use localhost, or set a token");
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_host", error));
-    }
-    Ok(())
 }

@@ -19,7 +19,8 @@ async fn member() -> Supervisor<MemoryOnly> {
     member
 }
 
-/// Sends a request such as `GET /`. Returns the body, or the `code` of an error.
+/// Sends a request such as `GET /`, with the local token unless `headers` replace it. Returns the body, or the `code`
+/// of an error.
 async fn send(
     app: &Router,
     line: &str,
@@ -28,6 +29,7 @@ async fn send(
 ) -> Result<String, String> {
     let (method, uri) = line.split_once(' ').unwrap();
     let mut request = Request::builder().method(method).uri(uri).body(Body::empty()).unwrap();
+    request.headers_mut().insert("authorization", Token::local().unwrap().to_header().unwrap());
     for (name, value) in [("host", "localhost"), ("accept", "text/html")].iter().chain(headers) {
         request.headers_mut().insert(*name, value.parse().unwrap());
     }
@@ -75,14 +77,14 @@ async fn page_assets_and_api_work_under_any_prefix() {
 }
 
 #[tokio::test]
-async fn without_a_token_only_direct_local_clients_are_served() {
+async fn local_token_is_accepted_only_from_direct_local_clients() {
     let member = member().await;
     let app = Router::new().nest_service("/p", router(&member, Settings::default()));
     for (peer, header, code) in [
         (None, None, "no_peer_address"),
         (REMOTE, None, "local_only"),
         (LOCAL, Some(("x-forwarded-for", "192.0.2.1")), "local_only"),
-        (LOCAL, Some(("host", "other.example")), "bad_host"),
+        (LOCAL, Some(("host", "other.example")), "local_only"),
         (LOCAL, Some(("origin", "http://other.example")), "bad_origin"),
     ] {
         for line in [CORDON, "GET /p", "GET /p/v1/children"] {
@@ -142,7 +144,11 @@ async fn only_streams_ask_a_proxy_not_to_buffer() {
     let app = TowerToHyperService::new(router(&member().await, Settings::default()));
     for (path, is_stream) in [("/v1/events", true), ("/v1/live", true), ("/v1/members", false)] {
         let peer = ConnectInfo(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
-        let request = Request::get(path).header(HOST, "localhost").extension(peer);
+        let token = Token::local().unwrap().to_header().unwrap();
+        let request = Request::get(path)
+            .header(HOST, "localhost")
+            .header("authorization", token)
+            .extension(peer);
         let Ok(response) = app.call(request.body(Body::empty()).unwrap()).await;
         assert_eq!(response.headers().contains_key("x-accel-buffering"), is_stream, "{path}");
     }
