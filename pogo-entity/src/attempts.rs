@@ -8,7 +8,6 @@ use std::{
 use pogo_core::{
     id::BootId,
     invisible::Escaped,
-    node::Feature,
     runtime::{
         CallError, ChildRef, Supervisor,
         internal::{last_member_failure, noting_loss},
@@ -66,8 +65,8 @@ impl Client {
             ticket: None,
             losses: Vec::new(),
         };
-        if !self.has_tickets() {
-            // A member that is still joining knows neither the features of its peers nor the time of a failover.
+        if self.member.boot().is_none() {
+            // A member that is still joining can issue no ticket, and does not know the time of a failover.
             tokio::select! {
                 biased;
                 _ = self.member.ready() => {}
@@ -75,10 +74,6 @@ impl Client {
             }
         }
         attempts.run().await
-    }
-
-    fn has_tickets(&self) -> bool {
-        self.member.all_support(Feature::EntityDelivery)
     }
 
     /// Reads the clock of the calls' timeouts. The caller's own clock may be paused by a test.
@@ -119,14 +114,9 @@ impl Attempts<'_> {
             if lost_on.get().is_some_and(|process| self.is_second_loss(*process)) {
                 return self.give_up_after_crashes();
             }
-            let is_undecodable = matches!(result, Err(CallError::Illegible { .. }));
             let response = result.map_or_else(|it| self.response_for(&it), |it| it.reply);
             let step = if let Response::Resend(nonce) = response {
                 self.request.nonce = Some(nonce);
-                Step::Repeat
-            } else if is_undecodable && self.ticket.is_some() && !inquiry.is_in_doubt() {
-                // A member without tickets has just joined.
-                self.close_ticket();
                 Step::Repeat
             } else if is_busy(&response) && !inquiry.is_in_doubt() && self.overlaps_failover() {
                 // The calls that have waited for the successor arrive at once, which is not a lasting overload.
@@ -219,8 +209,7 @@ impl Attempts<'_> {
             // The key must outlast every attempt.
             self.client.settings.is_repeatable && self.timeout() < self.client.settings.key_lifetime
         } else {
-            // A member of 0.4.0 may have run the entity meanwhile, and dropped its tickets.
-            self.ticket.is_some() && self.client.has_tickets()
+            self.ticket.is_some()
         }
     }
 
@@ -239,7 +228,6 @@ impl Attempts<'_> {
         self.close_ticket();
         if self.is_write
             && self.request.key.is_none()
-            && self.client.has_tickets()
             && let Some(boot) = self.client.member.boot()
         {
             let now = Time::from(self.client.member.now());

@@ -149,7 +149,6 @@ impl From<RequestError> for ApiError {
                 (StatusCode::UNPROCESSABLE_ENTITY, "refused")
             }
             RequestError::MemberIsLive { .. } => (StatusCode::CONFLICT, "member_is_live"),
-            RequestError::NeedsUpgrade { .. } => (StatusCode::CONFLICT, "needs_upgrade"),
             RequestError::UnknownMember { .. } | RequestError::UnknownFailedMember { .. } => {
                 (StatusCode::NOT_FOUND, "unknown_member")
             }

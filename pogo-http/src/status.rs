@@ -193,6 +193,16 @@ impl ClusterStatus {
         self
     }
 
+    /// Adds the members whose release cannot form a cluster with this one.
+    fn with_unsupported(mut self, members: &[MemberName]) -> Self {
+        let reason = "it is older than Pogo 0.8.0, and may misread the records of this release: stop it, and upgrade it \
+                      before it joins again";
+        let problems = members.iter().map(|name| Problem::of_member(name, "unsupported", reason));
+        self.problems.splice(..0, problems);
+        self.healthy &= members.is_empty();
+        self
+    }
+
     /// Adds the signs of a broken release. Those that must not block its repair are only notices.
     fn with_rollout(mut self, found: Vec<RolloutProblem>) -> Self {
         let (halting, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| it.halts);
@@ -382,6 +392,7 @@ pub(super) async fn show(
             .with_list_conflicts(internal::list_conflicts(supervisor).await?)
             .with_rollout(internal::rollout_problems(supervisor).await?)
             .with_unreachable(&internal::unreachable_members(supervisor).await?)
+            .with_unsupported(&internal::unsupported_members(supervisor).await?)
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage)
             .with_lost_quorum(&members, supervisor.quorum_out_of_reach().await?)

@@ -10,8 +10,8 @@ use std::{
 };
 
 use pogo_core::{
-    id::{ChildId, MemberName},
-    node::{ChildInfo, Feature, Signal, Status},
+    id::ChildId,
+    node::{ChildInfo, Signal, Status},
     runtime::{Stopped, Supervisor, internal::sharding},
 };
 use serde_json::Value;
@@ -46,9 +46,6 @@ pub enum JobError {
     /// No member ran the job within 20 s. It was not triggered.
     #[error("{0:?} was not triggered, because no member is running it: check its status")]
     NotRunning(ChildId),
-    /// The job's member runs an older release. The job was not triggered.
-    #[error("member {0:?} runs the job and does not support triggers: upgrade that member first")]
-    NeedsUpgrade(MemberName),
     /// The backend could not be read. Nothing was changed.
     #[error("cannot read the job's state from the backend: {0}")]
     Unavailable(String),
@@ -179,12 +176,7 @@ async fn wait_for_scheduler<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Resu
         if child.status != Status::Running {
             running_since = None;
         } else if is_scheduled(&child) {
-            let mut members = supervisor.members().await?.into_iter();
-            let old = members.find(|it| {
-                child.member.as_ref() == Some(&it.id.name)
-                    && !it.supports(Feature::ExtendedSchedules)
-            });
-            return old.map_or(Ok(()), |it| Err(JobError::NeedsUpgrade(it.id.name)));
+            return Ok(());
         } else if running_since.get_or_insert_with(Instant::now).elapsed() > SETUP_TIMEOUT {
             return Err(JobError::NotScheduled(id.clone()));
         }

@@ -47,8 +47,8 @@ pub use pogo_core::{
     },
     node::{
         AllowListError, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
-        FailedChild, Feature, LeavePlan, MemberView, MissingState, Only, PendingReason,
-        RequestError, StartChildError, Started, StopDelay, StuckWrites, Terminated,
+        FailedChild, LeavePlan, MemberView, MissingState, Only, PendingReason, RequestError,
+        StartChildError, Started, StopDelay, StuckWrites, Terminated,
     },
     placement, record,
     runtime::{

@@ -20,7 +20,7 @@ pub mod cluster {
     pub use pogo_core::{
         id::{BootId, ClusterName, Incarnation, MemberId, MemberName, Scope, SetName},
         membership::{DownReason, MemberStatus},
-        node::{DrainReport, Drained, Feature, LeavePlan, MemberView, Started, Terminated},
+        node::{DrainReport, Drained, LeavePlan, MemberView, Started, Terminated},
         runtime::{ApplyOptions, ApplyReport, Batch, Disagreement, DrainOutcome, Leaving},
     };
 }

@@ -6,16 +6,13 @@
 use std::{fs, path::Path};
 
 use pogo::{
-    AllowListError, Supervisor,
+    Supervisor,
     http::{self, Interface},
 };
 use tokio::task::spawn_blocking;
 
 use super::{AgentArgs, log::TARGET, settings::Settings};
-use crate::{
-    interrupts::Hangups,
-    kinds::command::{Policy, SharedPolicy},
-};
+use crate::{interrupts::Hangups, kinds::command::SharedPolicy};
 
 /// The configuration at start-up, and handles to the parts that can be reloaded.
 #[derive(Debug)]
@@ -47,7 +44,8 @@ impl Reload {
             spawn_blocking(move || read_again(&args)).await.map_err(|it| it.to_string())??;
         let old = self.policy.current();
         // This is the only change that can fail, so it comes first.
-        if let Err(error) = self.apply_policy(&old, settings.command.clone()).await {
+        self.policy.set(settings.command.clone());
+        if let Err(error) = self.supervisor.refresh_allow_lists().await {
             self.policy.set(old);
             return Err(error.to_string());
         }
@@ -65,17 +63,6 @@ impl Reload {
             tracing::warn!(target: TARGET, settings, "these changed settings require a restart");
         }
         Ok(())
-    }
-
-    /// Applies and publishes `new`. If an older member would not follow a change to `allow`, only
-    /// that change is left out, so that it cannot delay the revocation of a token.
-    async fn apply_policy(&self, old: &Policy, new: Policy) -> Result<(), AllowListError> {
-        self.policy.set(new.clone());
-        let result = self.supervisor.refresh_allow_lists().await;
-        let Err(reason @ AllowListError::NeedsUpgrade { .. }) = result else { return result };
-        self.policy.set(Policy { programs: old.programs.clone(), ..new });
-        tracing::warn!(target: TARGET, %reason, "`allow` was not reloaded");
-        self.supervisor.refresh_allow_lists().await
     }
 
     /// Returns the names of the settings that differ from those in effect.

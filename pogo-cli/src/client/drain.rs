@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use pogo::{Feature, MemberId, MemberView, StopDelay};
+use pogo::{MemberId, MemberView, StopDelay};
 use pogo_core::id::BootId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -77,12 +77,7 @@ pub(super) async fn drain(
     let awaited = process.zip(wait).filter(|_| status == StatusCode::ACCEPTED);
     if let Some((process, wait)) = awaited {
         wait_until_gone(client, process, wait).await?;
-        let is_upgraded = |view: &MemberView| {
-            view.supports(Feature::SafeStops) || view.status == pogo::MemberStatus::Joining
-        };
-        // An older member neither publishes its result nor remembers that of another.
-        let result = published_result(client, process).await;
-        done.children = if members.iter().all(is_upgraded) { Some(result?) } else { result.ok() };
+        done.children = Some(published_result(client, process).await?);
     }
 
     client.show(&done, |done| to_text(done, awaited.is_some()))?;

@@ -64,4 +64,5 @@ mod termination;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;
 #[cfg(unix)]
+mod unsupported_members;
 mod upgrade;

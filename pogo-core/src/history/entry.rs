@@ -142,13 +142,6 @@ impl Entry {
         record.pack_with_trailer(&(first, Extension { alarm, completion }))
     }
 
-    /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
-    pub(crate) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
-        let value = self.state_record(self.state()?, Some(recipient)).pack().ok()?;
-        let version = Version::of(self.version.hlc, self.version.author, Some(&value));
-        Some(record_of(version, value))
-    }
-
     fn state_record(&self, state: Bytes, recipient: Option<BootId>) -> StateRecord {
         StateRecord {
             kind: self.kind.clone(),

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     id::{BootId, Kind},
     packed::RecordError,
-    record::{Stamp, Version},
+    record::Stamp,
 };
 
 /// The process that writes an entry.
@@ -33,9 +33,6 @@ pub(crate) struct Author {
     pub(crate) boot: BootId,
     /// The instance's launch time in milliseconds. It keeps branches distinct if the member has forgotten the child.
     pub(crate) launched: u64,
-    /// Whether a member of 0.2.0 or earlier may write too. Such members stamp their records with their launch time and
-    /// boot id, so a successor must do the same to outrank them.
-    pub(crate) has_older_member: bool,
     /// The number of previous holders that crashed before any entry was known, and that no replica has counted.
     pub(crate) early_crashes: u8,
 }
@@ -193,10 +190,6 @@ impl Writer {
         let offset = self.tip.as_ref().map_or(0, Entry::offset).max(history.life.first_clock());
         let hlc = offset.saturating_add(position.checkpoints);
         let mut entry = Entry::new(kind, content, history, state, Some(alarm), hlc)?;
-        if author.has_older_member {
-            entry.version =
-                Version { hlc: hlc.max(author.launched), author: author.boot, ..entry.version };
-        }
 
         let tip_version = self.tip.as_ref().map(|tip| tip.version);
         entry.raise_above(replica.barrier(life, stored).max(tip_version));

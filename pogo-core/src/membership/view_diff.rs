@@ -106,6 +106,11 @@ impl ViewDiff {
         self.marks.as_ref().is_some_and(|marks| marks.rolled_back)
     }
 
+    /// Returns whether a snapshot has begun and is not complete.
+    pub const fn is_in_progress(&self) -> bool {
+        self.marks.is_some()
+    }
+
     /// Returns whether a snapshot is in progress and has not yet included this member.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))

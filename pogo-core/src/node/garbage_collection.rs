@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Feature, MembershipRequest, Node,
+    MembershipRequest, Node,
     child::{AlarmCopy, Child, state},
     register::Desired,
     send_queue::{Lookup, Open},
@@ -164,13 +164,11 @@ impl Node {
         }
     }
 
-    /// Returns whether collection has been possible for the warm-up period. A 0.1.0 member would
-    /// take a missing record for data loss, and does not mark its initial children.
+    /// Returns whether collection has been possible for the warm-up period.
     fn may_collect(&mut self) -> bool {
         let is_possible = self.session.is_live()
             && self.session.health == Health::Healthy
-            && self.session.capabilities.as_ref().is_some_and(|it| it.collects)
-            && self.members.all_support(Feature::GarbageCollection);
+            && self.session.capabilities.as_ref().is_some_and(|it| it.collects);
         let since = self.collector.possible_since.unwrap_or(self.now.mono);
         self.collector.possible_since = is_possible.then_some(since);
         is_possible && self.now.mono.since(since) >= WARM_UP.min(self.config.retention)

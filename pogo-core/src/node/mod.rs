@@ -55,7 +55,7 @@ pub use self::{
         ChildInfo, Ending, Exclusion, Explanation, FailedChild, KindCounts, LeavePlan, Listing,
         MemberView, PendingReason, Status, StuckWrites, View,
     },
-    interface::{config, event, feature::Feature, input, inspect, output, request},
+    interface::{config, event, input, inspect, output, request},
     output::{Output, StartChild},
     request::{
         DrainReport, Drained, Reply, Request, RequestError, StartChildError, StartMode, Started,
@@ -68,7 +68,6 @@ pub use self::{
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
     child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
-    cluster::http_text,
     input::Reading,
     takeover::grace,
     wire::{alarm_key, fuzz as record_fuzz},

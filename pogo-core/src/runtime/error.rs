@@ -127,14 +127,15 @@ pub enum StartError {
         /// How long the client waited.
         waited: Duration,
     },
-    /// A non-voter or client has found a member that would count it towards a quorum.
+    /// Live members run a release that cannot form a cluster with this one.
     #[error(
-        "the member {member} runs Pogo 0.4.0 or earlier, and would count this non-voter towards a quorum: upgrade \
-         all members first"
+        "cannot join a cluster with members older than Pogo 0.8.0 ({}): upgrade every member to 0.8.0 first, or stop all \
+         members before you start this release",
+        members.iter().map(crate::id::MemberName::as_str).collect::<Vec<_>>().join(", ")
     )]
-    OlderMember {
-        /// The name of that member.
-        member: crate::id::MemberName,
+    UnsupportedMembers {
+        /// The names of those members.
+        members: Vec<crate::id::MemberName>,
     },
     /// An element of the list of [`tasks`](crate::runtime::Builder::tasks) gives an invalid child id.
     #[error("task {id:?}: {source}")]

@@ -140,10 +140,6 @@ async fn request_drop(
         Ok(replied) => replied.reply,
         Err(CallError::Paused { .. }) => return drop_while_paused(member, id, place).await,
         Err(CallError::NotFound { id }) => return Err(ItemError::NotFound { id }),
-        Err(CallError::Illegible { .. }) => {
-            let reason = "its member runs release 0.5.0 or earlier: upgrade that member first";
-            return Err(ItemError::refused(id, reason));
-        }
         Err(error) if error.may_have_run() => return Err(ItemError::unknown(id, error)),
         Err(error) => return Err(ItemError::unavailable(id, error)),
     };

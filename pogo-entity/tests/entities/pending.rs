@@ -2,21 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use pogo_core::{
-    node::Status,
-    runtime::{Callable, Child, ChildContext, ChildKinds, Exit},
-    spec::ChildSpec,
-};
+use pogo_core::node::Status;
 use pogo_entity::{
     Cause, DeliveryError,
     pending::{self, Dropped, Item, ItemError, ItemKind},
 };
-use pogo_sim::{
-    kit::SimCluster,
-    plan::{BackendKind, Op, StoreOp},
-};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json, value::RawValue};
+use pogo_sim::plan::{BackendKind, Op, StoreOp};
+use serde_json::{Value, json};
 
 use crate::{
     bank::{Act, Bank, send},
@@ -232,59 +224,6 @@ fn dropped_row_makes_room_and_its_delayed_attempt_is_refused() {
     assert_eq!(attempt(&mut bank, 0, 0, &learned, &[Act::Print(10_000)])["results"], json!([]));
     bank.run_for(SECOND * 10);
     assert_eq!(bank.results("a").len(), 1);
-}
-
-/// Stores an effect, and decodes requests as release 0.5.0 does.
-struct OldEntity;
-
-#[derive(Clone, Serialize, Deserialize)]
-struct OldRequest {
-    relayed: OldRelayed,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum OldRelayed {
-    Probe,
-    Batch(Value),
-}
-
-impl Child for OldEntity {
-    const KIND: &str = "old";
-    type Args = ();
-    type State = Box<RawValue>;
-
-    async fn run(&self, (): (), cx: ChildContext<Self::State>) -> Exit {
-        let channel = json!({"id": "1", "settled": 0, "items": [{"name": "mail", "args": 1}]});
-        let route = json!({"to": {"effect": "mail"}, "channel": channel});
-        let checkpoint = format!(r#"{{"entity_format":2,"outbox":[{route}]}}"#);
-        cx.checkpoint(&RawValue::from_string(checkpoint)?).await?;
-        cx.ready();
-        while cx.next_request::<Self>().await.is_some() {}
-        Ok(())
-    }
-}
-
-impl Callable for OldEntity {
-    type Request = OldRequest;
-    type Reply = ();
-}
-
-#[test]
-fn entity_on_release_0_5_is_listed_and_asks_for_an_upgrade() {
-    let mut sim = SimCluster::new(1, 1, || ChildKinds::default().kind(OldEntity)).unwrap();
-    let member = sim.supervisor("m0").unwrap();
-    let spec = ChildSpec::new::<OldEntity>("a", &()).unwrap();
-    let id = spec.id.clone();
-    let starter = member.clone();
-    sim.block_on(async move { starter.start_child(spec).await }).unwrap().unwrap();
-    sim.run_for(SECOND * 5).unwrap();
-    let dropping = async move {
-        let items = pending::items(&member, &id).await.unwrap();
-        pending::drop_item(&member, &id, &items[0].id).await
-    };
-    let error = sim.block_on(dropping).unwrap().unwrap_err().to_string();
-    assert!(error.contains("upgrade that member"), "{error}");
 }
 
 homes::also_in_rows!(

@@ -49,7 +49,9 @@ pub(crate) async fn receive(
 ) -> Result<Json<Value>, ApiError> {
     if !query.active {
         api.heartbeats().lock().remove(&query.id);
-    } else if api.supervisor()?.supports_deploy_records().await? {
+    } else {
+        // A member that is still starting cannot renew anything.
+        api.supervisor()?;
         renew(&api, query.id);
     }
     Ok(Json(json!({})))

@@ -37,11 +37,9 @@ pub(super) async fn clear(supervisor: &Supervisor<()>) {
 }
 
 async fn write(supervisor: &Supervisor<()>, value: Option<Bytes>) -> Result<(), SnapshotError> {
-    if supervisor.supports_deploy_records().await? {
-        let stored = supervisor.deploy_record(MARKER_SLOT).await?;
-        if stored.as_ref().is_some_and(|it| it.value.is_some()) != value.is_some() {
-            supervisor.replace_deploy_record(MARKER_SLOT, stored.map(|it| it.stamp), value).await?;
-        }
+    let stored = supervisor.deploy_record(MARKER_SLOT).await?;
+    if stored.as_ref().is_some_and(|it| it.value.is_some()) != value.is_some() {
+        supervisor.replace_deploy_record(MARKER_SLOT, stored.map(|it| it.stamp), value).await?;
     }
     Ok(())
 }

@@ -12,7 +12,6 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use axum::{Extension, Json, body::Body, extract::State, http::HeaderMap};
 use pogo_core::{
     id::ChildId,
-    node::{Feature, RequestError},
     record::{Record, Stamp},
     runtime::{Stopped, Supervisor},
 };
@@ -87,13 +86,6 @@ pub(super) async fn store(
 }
 
 async fn read(supervisor: &Supervisor<()>) -> Result<(Vec<Option<Stamp>>, Vec<Slot>), ApiError> {
-    if !supervisor.supports_deploy_records().await? {
-        let feature = Feature::DeployRecords;
-        let members = supervisor.members().await?;
-        if let Some(old) = members.into_iter().find(|it| !it.supports(feature)) {
-            return Err(RequestError::NeedsUpgrade { feature, member: old.id.name }.into());
-        }
-    }
     let records = supervisor.deploy_records(SLOTS).await?;
     let stamps = records.iter().map(|it| it.as_ref().map(|record| record.stamp)).collect();
     let decode = |record: Option<Record>| Slot::decode(record.and_then(|it| it.value).as_deref());

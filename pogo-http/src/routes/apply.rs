@@ -17,8 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    admission::Admission,
-    batch,
+    admission, batch,
     extract::{QueryParams, read_body},
 };
 use crate::{Interface, error::ApiError, limits, text};
@@ -75,10 +74,9 @@ pub(crate) async fn apply(
     let list = parse(&body)?;
     let mut specs = Vec::new();
     let mut failed = Vec::new();
-    let mut admission = Admission::new(supervisor);
     for written in batch::split(list.specs.map_or("[]", RawValue::get).as_bytes())? {
         match batch::read(written) {
-            Ok((spec, _)) => match admission.check(&spec).await {
+            Ok((spec, _)) => match admission::check(supervisor, &spec).await {
                 Ok(()) => specs.push(spec),
                 Err(error) => failed.push(Failure { id: Some(spec.id.into()), error }),
             },

@@ -22,8 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
 use super::{
-    admission::Admission,
-    batch,
+    admission, batch,
     extract::{ChildPath, QueryParams, read_body},
     filter::Filter,
     rows,
@@ -195,7 +194,6 @@ pub(crate) async fn start(
     let mut good = list_for(given.len());
     // Valid specs are marked as accepted until the supervisor returns their results.
     let mut outcomes = Vec::with_capacity(given.len());
-    let mut admission = Admission::new(supervisor);
     for written in given {
         let read = batch::read(written);
         let id = match &read {
@@ -203,7 +201,7 @@ pub(crate) async fn start(
             Ok((_, false)) | Err(_) => RequestedId::Raw(batch::id(written)),
         };
         let admitted = match read {
-            Ok((spec, _)) => admission.check(&spec).await.map(|()| spec),
+            Ok((spec, _)) => admission::check(supervisor, &spec).await.map(|()| spec),
             Err(error) => Err(error),
         };
         let result = admitted.and_then(|spec| {
@@ -320,7 +318,7 @@ pub(crate) async fn put(
     let mut spec = text::spec(Value::Object(spec))
         .map_err(|error| ApiError::bad_request("bad_spec", error))?;
     spec.id = id.clone();
-    Admission::new(supervisor).check(&spec).await?;
+    admission::check(supervisor, &spec).await?;
     let may_replace = !matches!(replace, Replace::False);
     let replaces = may_replace && supervisor.spec(&id).await?.is_some_and(|old| *old != spec);
     let started = match replace {

@@ -63,14 +63,6 @@ pub(crate) fn check_schedule(spec: &ChildSpec) -> Result<(), ApiError> {
         .map_err(|error| ApiError::bad_request("bad_args", error.to_string()))
 }
 
-/// Returns whether an expression uses a form that 0.1.0 cannot parse.
-pub(crate) fn is_extended_schedule(expression: &str) -> bool {
-    expression.split_whitespace().flat_map(|field| field.split(',')).any(|entry| {
-        let is_open_step = entry.contains('/') && !entry.contains(['*', '?', '-']);
-        is_open_step || entry.contains('=') || entry.eq_ignore_ascii_case("@every")
-    })
-}
-
 impl From<JobError> for ApiError {
     fn from(error: JobError) -> Self {
         let (status, code) = match &error {
@@ -78,26 +70,10 @@ impl From<JobError> for ApiError {
             JobError::NotScheduled(_) => (StatusCode::CONFLICT, "not_scheduled"),
             JobError::Paused(_) => (StatusCode::CONFLICT, "paused"),
             JobError::NotRunning(_) => (StatusCode::CONFLICT, "not_running"),
-            JobError::NeedsUpgrade(_) => (StatusCode::CONFLICT, "needs_upgrade"),
             JobError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             JobError::Stopped(stopped) => return (*stopped).into(),
             JobError::Unknown(_) | _ => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
         };
         Self::new(status, code, error.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_extended_schedule_syntax_needs_upgraded_members() {
-        assert!(
-            ["@every 90s", "0/5 * * * *", "CRON_TZ=UTC @daily"]
-                .into_iter()
-                .all(is_extended_schedule)
-        );
-        assert!(!["@daily", "*/5 1,2-8/2 * * *"].into_iter().any(is_extended_schedule));
     }
 }

@@ -118,6 +118,8 @@ mod temp_dirs;
 mod tokens_after_wipe;
 #[cfg(test)]
 mod triggers;
+#[cfg(test)]
+mod unsupported_members;
 
 #[cfg(test)]
 use pogo_test_support::{proxy, wait};

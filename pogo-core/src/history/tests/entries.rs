@@ -33,14 +33,6 @@ fn summary_has_the_history_but_not_the_value() {
 }
 
 #[test]
-fn state_for_an_older_member_names_its_recipient_and_has_no_history() {
-    let recipient = BootId::from_random(2);
-    let record = run(None, 1, &[HANDOVER]).to_legacy_record(recipient).unwrap();
-    let (entry, to) = Entry::decode(record.stamp.version, &record.value.unwrap()).unwrap();
-    assert!(entry.history.is_legacy() && to == Some(recipient));
-}
-
-#[test]
 fn descendants_inherit_a_raised_clock() {
     let mut raised = run(None, 1, &[Step::Checkpoint]);
     raised.raise_above(Some(Version { hlc: 5_000, ..raised.version }));
@@ -213,14 +205,6 @@ fn entry_outranks_an_unknown_head_unless_it_is_a_fork() {
         entry.unwrap().history.replaces(&rival.history)
     };
     assert!(wins(Step::Checkpoint) && !wins(Step::Fork(Content::Checkpoint)));
-}
-
-#[test]
-fn entry_is_stamped_like_an_older_members_while_one_may_write() {
-    let author = Author { launched: 9_000, has_older_member: true, ..author(1) };
-    let entry = Writer::default().append(&mut Replica::default(), draft(HANDOVER), author, None);
-    let version = entry.unwrap().version;
-    assert_eq!((version.hlc, version.author), (9_000, author.boot));
 }
 
 /// Two replicas would otherwise raise their records above each other forever.

@@ -37,12 +37,7 @@ fn replica_of(entry: Option<&Entry>) -> Replica {
 }
 
 const fn author(boot: u128) -> Author {
-    Author {
-        boot: BootId::from_random(boot),
-        launched: 0,
-        has_older_member: false,
-        early_crashes: 0,
-    }
+    Author { boot: BootId::from_random(boot), launched: 0, early_crashes: 0 }
 }
 
 fn draft(step: Step) -> Draft {

@@ -314,17 +314,20 @@ impl World {
         let is_store = self.is_store();
         let Member { boot, replica, run, .. } = &mut self.members[at];
         let Some(run) = run else { return };
-        let legacy_clock = self.left.has_old_order.then_some(run.launched);
+        let launch_clock = self.left.has_old_order.then_some(run.launched);
         let author = Author {
             boot: BootId::from_random(u128::from(*boot) + 1),
-            launched: legacy_clock.unwrap_or_default(),
-            has_older_member: legacy_clock.is_some(),
+            launched: launch_clock.unwrap_or_default(),
             early_crashes: 0,
         };
         let draft =
             Draft { life, needs_quorum, state: vec![run.state].into(), ..draft(Step::Checkpoint) };
         let stored = replica.stamp();
-        let entry = run.writer.append(replica, draft, author, stored).unwrap();
+        let mut entry = run.writer.append(replica, draft, author, stored).unwrap();
+        if let Some(launched) = launch_clock {
+            entry.version.hlc = entry.version.hlc.max(launched);
+            entry.version.author = author.boot;
+        }
         let expect =
             if is_store { stored.map_or(Expect::Absent, Expect::Exactly) } else { Expect::Newer };
         self.first_life &= !bit;

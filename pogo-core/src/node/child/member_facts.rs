@@ -7,7 +7,7 @@ use crate::{
     id::BootId,
     membership::Health,
     node::{
-        Config, Feature,
+        Config,
         cluster::{Leaving, Members, Pools, Session},
         disruption::Disruptions,
         send_queue::SendQueue,
@@ -110,13 +110,11 @@ impl MemberFacts<'_> {
         (self.config.is_gated(&spec.kind) && self.state_quorum(spec).is_none()).then_some(primary)
     }
 
-    /// Returns whether a store's checkpoint of `spec` stays if it has diverged from this member's copy. An older
-    /// member would write its own copy back anyway (R9).
+    /// Returns whether a store's checkpoint of `spec` stays if it has diverged from this member's copy (R9).
     pub(super) fn defers_to_store(&self, spec: &ChildSpec) -> bool {
         self.session.has_central_store()
             && (self.config.exclusivity_of(spec) != Exclusivity::Available
                 || self.config.is_gated(&spec.kind))
-            && self.members.all_support(Feature::GatedEntities)
     }
 
     /// Returns whether a commit of `spec` waits after the backend has not applied it. A store can stay full for hours,

@@ -55,7 +55,6 @@ pub(in crate::node) fn on_written(view: &mut ChildView<'_>, write: ChildWrite, r
         }
         ChildWrite::Repair => state::on_repaired(view),
         ChildWrite::Crashes => run::on_crashes_stored(view),
-        ChildWrite::AlarmCopy => state::on_copy_written(view, record.stamp, None),
         ChildWrite::Fork | ChildWrite::Background => {}
     }
 }
@@ -77,24 +76,18 @@ pub(in crate::node) fn on_conflict(
         ChildWrite::StartMarker => run::on_marker_conflict(view, put.record.stamp.version),
         ChildWrite::Repair => state::on_repair_conflict(view, put, found),
         ChildWrite::Crashes => state::store_crashes(view),
-        ChildWrite::AlarmCopy => state::on_copy_conflict(view, put.record.stamp),
         ChildWrite::Fork | ChildWrite::Background => {}
     }
 }
 
-/// Handles a state or alarm that the backend has rejected permanently.
-pub(in crate::node) fn on_refused(
+/// Handles a state that the backend has rejected permanently.
+pub(in crate::node) fn on_state_refused(
     view: &mut ChildView<'_>,
-    write: ChildWrite,
-    stamp: Stamp,
+    sequence: StateSequence,
     error: &MembershipError,
 ) {
-    if let ChildWrite::State { sequence, .. } = write {
-        let export = state::on_refused(view, sequence, &error.to_string());
-        continue_export(view, export);
-    } else {
-        state::on_copy_written(view, stamp, Some(&error.to_string()));
-    }
+    let export = state::on_refused(view, sequence, &error.to_string());
+    continue_export(view, export);
 }
 
 /// Returns whether the write must be retried.

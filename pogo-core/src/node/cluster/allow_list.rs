@@ -1,16 +1,13 @@
 //! Allow-lists, which restrict the children of a kind that a member runs (R28).
 //!
-//! Allow-lists are published in the member's metadata record. Release 0.1.0 reads them only from
-//! extra kind names, such as `command program=` followed by hashes of the values. Lists and HTTP
-//! URLs that fit that encoding are therefore published in both forms. Kind names are fixed at
-//! start-up, so the record takes precedence.
+//! Allow-lists are published in the member's metadata record, as hashes of the values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    id::{Kind, MemberName},
+    id::Kind,
     membership::Role,
     node::wire::{AllowListRecord, MetadataRecord},
     spec::{Args, ChildSpec},
@@ -18,9 +15,6 @@ use crate::{
 
 /// Length of an encoded hash, in hex digits.
 const HASH_DIGITS: usize = 12;
-
-/// Maximum number of encoded entries per kind, which keeps member metadata below about 4 KiB.
-const MAX_ENTRIES: usize = 64;
 
 /// An allow-list on one argument. The member runs a child only if that field of its JSON arguments
 /// is one of the listed strings.
@@ -42,14 +36,6 @@ pub enum AllowListError {
     /// The lists have more than 50,000 values.
     #[error("allow-lists must not have more than 50,000 values in total")]
     TooLong,
-    /// A live member runs a release that would keep using the previous lists.
-    #[error(
-        "member {member:?} cannot follow changes to allow-lists: upgrade it, or restart this member"
-    )]
-    NeedsUpgrade {
-        /// One of the members that need an upgrade.
-        member: MemberName,
-    },
     /// The supervisor has stopped.
     #[error("the supervisor has stopped")]
     Stopped,
@@ -78,7 +64,7 @@ impl AllowList {
 
     /// Returns whether `lists` fit the metadata record. It takes 15 bytes per value, and backends
     /// store about 1 MiB.
-    #[cfg(any(feature = "runtime", test))]
+    #[cfg(feature = "runtime")]
     pub(crate) fn fit(lists: &BTreeMap<Kind, Self>) -> bool {
         lists.values().map(|list| list.values.len()).sum::<usize>() <= 50_000
     }
@@ -87,33 +73,6 @@ impl AllowList {
         let hashes = self.values.iter().map(|value| hash(value)).collect();
         AllowListRecord { kind: kind.clone(), field: self.field.to_owned(), hashes }
     }
-
-    /// Encodes the list as extra kind names, for members of release 0.1.0.
-    ///
-    /// Returns an empty vector if the list does not fit. The limit is 256 values if the kind and
-    /// field names total up to 14 bytes. Longer names allow fewer values, and none above 50 bytes.
-    pub fn to_kinds(&self, kind: &Kind) -> Vec<Kind> {
-        let head = format!("{kind} {}=", self.field);
-        let hashes: BTreeSet<_> = self.values.iter().map(|value| hash(value)).collect();
-        let hashes: Vec<_> = hashes.into_iter().collect();
-        let each = Kind::MAX_BYTES.saturating_sub(head.len()) / HASH_DIGITS;
-        if each == 0 || hashes.len().div_ceil(each) > MAX_ENTRIES {
-            return Vec::new();
-        }
-        let mut texts: Vec<_> =
-            hashes.chunks(each).map(|some| format!("{head}{}", some.concat())).collect();
-        if texts.is_empty() {
-            texts.push(head);
-        }
-        // Do not publish a field name that would be parsed differently.
-        let is_read = |text: &String| {
-            parse(text).is_some_and(|it| it.kind == kind.as_str() && it.field == self.field)
-        };
-        if !texts.iter().all(is_read) {
-            return Vec::new();
-        }
-        texts.into_iter().filter_map(|text| Kind::new(text).ok()).collect()
-    }
 }
 
 /// A member's allow-lists: the hashes of the allowed values, by kind and field.
@@ -121,17 +80,6 @@ impl AllowList {
 pub(super) struct Allowed(BTreeMap<(Kind, String), BTreeSet<String>>);
 
 impl Allowed {
-    /// Decodes the allow-lists from a member's kind names.
-    pub(super) fn of(kinds: &BTreeSet<Kind>) -> Self {
-        let mut all = BTreeMap::<_, BTreeSet<_>>::new();
-        for text in kinds {
-            let Some((kind, entry)) = read(text, kinds) else { continue };
-            let hashes = all.entry((kind.clone(), entry.field.to_owned())).or_default();
-            hashes.extend(entry.hashes().map(str::to_owned));
-        }
-        Self(all)
-    }
-
     /// Replaces the lists of the kinds that `record` restricts. Returns whether any changed.
     pub(super) fn apply(&mut self, record: &MetadataRecord) -> bool {
         let before = self.clone();
@@ -194,61 +142,30 @@ impl Allowed {
     }
 }
 
-/// Returns a member's real kind names, without the encoded metadata entries.
+/// Returns a member's real kind names.
+///
+/// One other entry marks its role. A member of 0.8.0 also repeats its URL and its allow-lists there.
 pub(super) fn names(kinds: &BTreeSet<Kind>) -> BTreeSet<Kind> {
     let is_kind = |text: &&Kind| {
-        read(text, kinds).is_none() && url_in(text).is_none() && Role::of_marker(text).is_none()
+        Role::of_marker(text).is_none()
+            && !text.as_str().strip_prefix('@').is_some_and(is_http_url)
+            && !kind_of_encoded_list(text.as_str()).is_some_and(|kind| kinds.contains(kind))
     };
     kinds.iter().filter(is_kind).cloned().collect()
 }
 
-/// Encodes a member's HTTP URL as an extra kind name.
-#[cfg(any(feature = "runtime", test))]
-pub(crate) fn http_text(url: &str) -> Result<Kind, crate::id::IdError> {
-    Kind::new(format!("@{url}"))
-}
+/// Returns the kind in a string of the form `KIND FIELD=HASHES`.
+fn kind_of_encoded_list(text: &str) -> Option<&str> {
+    let (head, hashes) = text.rsplit_once('=')?;
+    let (kind, field) = head.rsplit_once(' ')?;
 
-/// Decodes a member's HTTP URL from its kind names.
-pub(super) fn http_url(kinds: &BTreeSet<Kind>) -> Option<String> {
-    kinds.iter().find_map(url_in).map(str::to_owned)
-}
-
-fn url_in(text: &Kind) -> Option<&str> {
-    text.as_str().strip_prefix('@').filter(|url| is_http_url(url))
+    let is_digit = |letter: u8| matches!(letter, b'0'..=b'9' | b'a'..=b'f');
+    let has_hashes = hashes.len() % HASH_DIGITS == 0 && hashes.bytes().all(is_digit);
+    (has_hashes && !field.is_empty()).then_some(kind)
 }
 
 pub(super) fn is_http_url(url: &str) -> bool {
     url.starts_with("http") && url.contains("://")
-}
-
-/// Parses `text` as an allow-list entry for one of `kinds`. Returns `None` for an ordinary kind
-/// name.
-fn read<'a>(text: &'a Kind, kinds: &'a BTreeSet<Kind>) -> Option<(&'a Kind, Entry<'a>)> {
-    let entry = parse(text.as_str())?;
-    kinds.get(entry.kind).map(|kind| (kind, entry))
-}
-
-/// A parsed allow-list entry.
-#[derive(Debug, Clone, Copy)]
-struct Entry<'a> {
-    kind: &'a str,
-    field: &'a str,
-    hashes: &'a str,
-}
-
-impl<'a> Entry<'a> {
-    fn hashes(self) -> impl Iterator<Item = &'a str> {
-        let starts = (0..self.hashes.len()).step_by(HASH_DIGITS);
-        starts.filter_map(move |at| self.hashes.get(at..at + HASH_DIGITS))
-    }
-}
-
-fn parse(text: &str) -> Option<Entry<'_>> {
-    let (head, hashes) = text.rsplit_once('=')?;
-    let (kind, field) = head.rsplit_once(' ')?;
-    let is_hash = |letter: u8| matches!(letter, b'0'..=b'9' | b'a'..=b'f');
-    let fits = hashes.len() % HASH_DIGITS == 0 && hashes.bytes().all(is_hash);
-    (fits && !field.is_empty()).then_some(Entry { kind, field, hashes })
 }
 
 /// Returns a 48-bit hash in hex. One in 500 million lists of 1,000 values has a collision, and the
@@ -274,63 +191,28 @@ mod tests {
         Kind::new(text).unwrap()
     }
 
-    fn runs(program: &str) -> ChildSpec {
-        let args = Args::from_value(&json!({ "program": program }));
-        ChildSpec::of_kind(ChildId::new("x").unwrap(), kind("command"), args)
-    }
-
-    fn offers(only: &AllowList) -> BTreeSet<Kind> {
-        let mut kinds = BTreeSet::from([kind("command"), kind("idle")]);
-        kinds.extend(only.to_kinds(&kind("command")));
-        kinds
-    }
-
     #[test]
-    fn http_url_is_encoded_but_not_listed_as_a_kind() {
-        let text = http_text("http://127.0.0.1:7900").unwrap();
-        let kinds = BTreeSet::from([text, kind("idle"), kind("@home")]);
-        assert_eq!(http_url(&kinds).as_deref(), Some("http://127.0.0.1:7900"));
-        assert_eq!(names(&kinds), BTreeSet::from([kind("idle"), kind("@home")]));
-    }
+    fn url_and_allow_lists_of_0_8_0_are_not_listed_as_kinds() {
+        let real = ["command", "@home", "other program=0123456789ab"].map(kind);
+        let encoded =
+            ["@http://127.0.0.1:7900", "command program=", "command program=0123456789ab"];
 
-    #[test]
-    fn allow_lists_round_trip() {
-        for count in [0, 1, 4, 5, 256] {
-            let kinds = offers(&AllowList::new("program", (0..count).map(|n| format!("/bin/{n}"))));
-            assert_eq!(names(&kinds), [kind("command"), kind("idle")].into());
-            let allowed = Allowed::of(&kinds);
-            for n in 0..count {
-                assert_eq!(allowed.refuses(&runs(&format!("/bin/{n}"))), None);
-            }
-            let refused = allowed.refuses(&runs("/bin/other"));
-            assert_eq!(refused, Some(("program".to_owned(), "/bin/other".to_owned())));
-        }
-    }
-
-    #[test]
-    fn unencodable_list_is_omitted_and_allows_everything() {
-        let many = AllowList::new("program", (0..257).map(|n| n.to_string()));
-        assert!(many.to_kinds(&kind("command")).is_empty());
-        let long = kind(&"k".repeat(64));
-        assert!(AllowList::new("program", ["a".to_owned()]).to_kinds(&long).is_empty());
-        for field in ["", "two words", "a\n"] {
-            let only = AllowList::new(field, ["a".to_owned()]);
-            assert!(only.to_kinds(&kind("command")).is_empty(), "{field:?}");
-        }
-        assert_eq!(Allowed::of(&[kind("command")].into()).refuses(&runs("/bin/x")), None);
-    }
-
-    #[test]
-    fn entry_without_its_kind_is_an_ordinary_kind() {
-        let text = AllowList::new("a", ["b".to_owned()]).to_kinds(&kind("k")).pop().unwrap();
-        assert_eq!(names(&[text.clone()].into()), [text].into());
+        let kinds = real.iter().cloned().chain(encoded.map(kind)).collect();
+        assert_eq!(names(&kinds), real.into());
     }
 
     #[test]
     fn arguments_without_the_field_are_refused() {
-        let allowed = Allowed::of(&offers(&AllowList::new("program", ["/bin/a".to_owned()])));
+        let list = AllowList::new("program", ["/bin/a".to_owned()]).to_record(&kind("command"));
+        let mut allowed = Allowed::default();
+        allowed.apply(&MetadataRecord { allow: vec![list], ..MetadataRecord::default() });
+
         for args in [json!({}), json!("/bin/a"), json!({"program": 7}), json!(null)] {
-            let spec = ChildSpec { args: Args::from_value(&args), ..runs("") };
+            let spec = ChildSpec::of_kind(
+                ChildId::new("x").unwrap(),
+                kind("command"),
+                Args::from_value(&args),
+            );
             assert!(allowed.refuses(&spec).is_some(), "{args}");
         }
     }

@@ -9,13 +9,13 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::allow_list::{Allowed, http_url, is_http_url, names};
+use super::allow_list::{Allowed, is_http_url, names};
 use crate::{
     id::{BootId, ChildId, Kind, MemberId, MemberName},
     membership::{MemberInfo, MemberStatus, Role},
     mutant::is_mutated,
     node::{
-        Exclusion, Feature, MemberView, PendingReason,
+        Exclusion, MemberView, PendingReason,
         wire::{FailuresRecord, MetadataRecord, QuorumView, TimingRecord, ViewRecord},
     },
     spec::{ChildSpec, Exclusivity},
@@ -34,10 +34,10 @@ pub(in crate::node) struct Member {
     has_voted: bool,
     /// The mode of children whose spec names none. A non-voter runs none of them if that is quorum mode.
     default_mode: Exclusivity,
-    /// The member's metadata record. Releases before 0.2.0 publish none.
+    /// The member's metadata record, once it has arrived.
     pub(in crate::node) record: Option<Arc<MetadataRecord>>,
-    /// The features in that record, as a set of bits.
-    pub(super) features: u64,
+    /// Whether the member has published a metadata record that this release cannot decode.
+    pub(in crate::node) has_undecodable_record: bool,
     /// The member's allow-lists (R28).
     pub(super) allowed: Allowed,
     /// The member failures that the member knows of.
@@ -58,15 +58,14 @@ pub(in crate::node) struct Member {
 
 impl Member {
     fn new(info: MemberInfo, default_mode: Exclusivity) -> Self {
-        let allowed = Allowed::of(&info.metadata.kinds);
         Self {
             role: info.metadata.role(),
             has_voted: false,
             default_mode,
             info,
             record: None,
-            features: 0,
-            allowed,
+            has_undecodable_record: false,
+            allowed: Allowed::default(),
             failures: FailuresRecord::default(),
             is_forgotten: false,
             view: None,
@@ -98,9 +97,14 @@ impl Member {
         }
     }
 
-    /// Returns the durations that the member has published, if its release does so and its record has arrived.
+    /// Returns the durations that the member has published, if its record has arrived.
     pub(in crate::node) fn timing(&self) -> Option<TimingRecord> {
         self.record.as_ref()?.timing
+    }
+
+    /// Returns whether the member's first records have arrived.
+    pub(in crate::node) const fn has_published(&self) -> bool {
+        self.record.is_some() || self.view.is_some()
     }
 
     fn is_cordoned(&self) -> bool {
@@ -194,7 +198,7 @@ impl Member {
             role: self.role,
             pogo_version: record.and_then(|it| it.pogo.clone()),
             address: None,
-            http: http.or_else(|| http_url(&self.info.metadata.kinds)),
+            http,
             features: record.map(|it| it.features.clone()).unwrap_or_default(),
         }
     }
@@ -359,6 +363,21 @@ impl Members {
         refusal
     }
 
+    /// Returns whether `stored` is the spec `wanted`.
+    pub(in crate::node) fn is_same_spec(&self, stored: &ChildSpec, wanted: &ChildSpec) -> bool {
+        if wanted.exclusivity.is_none() && self.names_mode_of_kind(stored) {
+            return ChildSpec { exclusivity: None, ..stored.clone() } == *wanted;
+        }
+        stored == wanted
+    }
+
+    /// Returns whether an entity's spec names the mode of its kind, as it does if a call has created the entity.
+    fn names_mode_of_kind(&self, spec: &ChildSpec) -> bool {
+        let records = self.iter().filter_map(|member| member.record.as_ref());
+        let mut modes = records.filter_map(|record| record.modes.get(&spec.kind));
+        spec.exclusivity.is_some() && modes.any(|mode| spec.resolved_exclusivity() == Some(*mode))
+    }
+
     /// Returns whether the member `boot` has requested a handover of `child`.
     pub(in crate::node) fn wants(&self, boot: BootId, child: &ChildId) -> bool {
         self.by_boot.get(&boot).is_some_and(|member| member.wants.contains(child))
@@ -370,12 +389,6 @@ impl Members {
         let before = self.by_boot.get(&boot).map(Self::placement_inputs);
         match self.by_boot.get_mut(&boot) {
             Some(member) => {
-                if member.info.metadata.kinds != info.metadata.kinds {
-                    member.allowed = Allowed::of(&info.metadata.kinds);
-                    if let Some(record) = &member.record {
-                        member.allowed.apply(record);
-                    }
-                }
                 member.has_voted |= member.role == Role::Voter;
                 member.role = info.metadata.role();
                 member.info = info;
@@ -399,8 +412,6 @@ impl Members {
     ) -> ViewChange {
         let Some(member) = self.by_boot.get_mut(&boot) else { return ViewChange::None };
         let is_changed = member.allowed.apply(&record);
-        let features = Feature::ALL.iter().filter(|it| record.features.contains(it.name()));
-        member.features = features.map(|it| it.bit()).sum();
         // A client can outlive all members, after which the minimum must apply again.
         if member.role != Role::Client {
             self.met_minimum = self.met_minimum.max(record.met_minimum);

@@ -3,17 +3,16 @@
 //! This is data with its indexes. `updates` and `session` change it.
 
 mod allow_list;
+mod compatibility;
 mod crash_attribution;
 mod eligible_members;
-mod features;
 mod members;
 mod session;
 pub(in crate::node) mod suspicion;
 
-#[cfg(feature = "runtime")]
-pub(crate) use self::allow_list::http_text;
 pub use self::allow_list::{AllowList, AllowListError};
 pub(in crate::node) use self::{
+    compatibility::FEATURES,
     crash_attribution::{Crashes, MAX_EXTRA_DELAYS},
     eligible_members::{PoolId, Pools},
     members::{Member, Members, ViewChange},

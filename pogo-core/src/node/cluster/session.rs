@@ -56,8 +56,6 @@ pub(in crate::node) struct Session {
     pub(in crate::node) settled_once: bool,
     /// Until when the members that were present before the store lost data may still rejoin (R15).
     pub(in crate::node) recovers_until: Timestamp,
-    /// Until when a failed member of a release before 0.3.0 may return with instances that write state (R9).
-    pub(in crate::node) older_member_until: Timestamp,
     /// The latest cordon and drain record for each member name.
     pub(in crate::node) member_records: BTreeMap<MemberName, (Stamp, MemberRecord)>,
 }
@@ -102,7 +100,6 @@ impl Default for Session {
             may_be_apart: false,
             settled_once: false,
             recovers_until: Timestamp::ZERO,
-            older_member_until: Timestamp::ZERO,
             member_records: BTreeMap::new(),
         }
     }

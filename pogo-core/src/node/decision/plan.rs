@@ -101,9 +101,7 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
     // A duplicate is no alternative, because the local instance may be the one that survives.
     let stays_elsewhere =
         child.is_held_elsewhere() && !child.local().is_some_and(Local::is_instance);
-    let other_owner = child.owner().filter(|owner| *owner != context.me);
-    let has_alternative =
-        stays_elsewhere || other_owner.is_some_and(|owner| context.members.reads_rejections(owner));
+    let has_alternative = stays_elsewhere || child.owner().is_some_and(|owner| owner != context.me);
 
     let runs_here = child.local().is_some_and(Local::is_running);
     child.live_spec().is_none() || runs_here || !has_alternative

@@ -152,7 +152,7 @@ impl Node {
     }
 
     fn ask_holders(&mut self, id: &ChildId, round: u64) {
-        let holders = self.disruptions.silent_holders(id, round, self.boot, &self.members);
+        let holders = self.disruptions.silent_holders(id, round, self.boot);
         for holder in holders.collect::<Vec<_>>() {
             if self.disruptions.barrier.ask(holder, round) {
                 self.publisher.barrier_changed();

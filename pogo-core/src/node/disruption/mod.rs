@@ -23,7 +23,6 @@ pub(super) use self::{
     groups::{Condition, OnDrain},
     rule::{Announcement, Facts, Requests, Stage, Storage, Verdict, decide},
 };
-use super::{Feature, cluster::Members};
 use crate::id::{BootId, ChildId};
 
 /// The shared limits, and the children whose stop waits for them.
@@ -82,17 +81,15 @@ impl Disruptions {
         }
     }
 
-    /// Iterates over the other holders in a child's group that have not echoed `round`. An older release cannot echo.
+    /// Iterates over the other holders in a child's group that have not echoed `round`.
     pub(super) fn silent_holders(
         &self,
         id: &ChildId,
         round: u64,
         me: BootId,
-        members: &Members,
     ) -> impl Iterator<Item = BootId> {
-        let can_echo = members.all_support(Feature::SafeStops);
         let is_silent =
-            move |it: &BootId| can_echo && *it != me && !self.barrier.has_echoed(*it, round);
+            move |holder: &BootId| *holder != me && !self.barrier.has_echoed(*holder, round);
         self.groups.holders(id).filter(is_silent)
     }
 }

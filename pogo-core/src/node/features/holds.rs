@@ -7,7 +7,7 @@ use std::{num::NonZeroU32, time::Duration};
 
 use crate::{
     id::{ChildId, Kind},
-    node::{Feature, Node, child::state, timers::Timer},
+    node::{Node, child::state, timers::Timer},
 };
 
 /// How long a replacement can keep its child paused. It exceeds the time for which it waits for the child to stop.
@@ -29,8 +29,7 @@ impl Node {
         let round = self.generators.next_stop_number();
         for member in self.members.iter() {
             let peer = member.info.id.boot;
-            let must_echo =
-                peer != self.boot && member.offers(kind) && member.supports(Feature::SafeStops);
+            let must_echo = peer != self.boot && member.offers(kind);
             if must_echo && self.disruptions.barrier.ask(peer, round) {
                 self.publisher.barrier_changed();
             }

@@ -12,7 +12,7 @@ use crate::{
     id::{ChildId, Kind},
     membership::{MemberStatus, Role},
     node::{
-        Feature, Inspect, Node, Signal,
+        Inspect, Node, Signal,
         child::Child,
         table::modes::{follows_kind, follows_quorum},
     },
@@ -202,15 +202,6 @@ fn change_of(
 
 /// Returns which member is not ready for `mode`, if there is one.
 fn dissent(node: &Node, kind: &Kind, mode: Exclusivity) -> Option<String> {
-    // 0.6.0 changes only the entities that calls have created.
-    let modes = &node.children.modes;
-    let [on_demand, all] = [modes.on_demand(kind), modes.entities(kind)]
-        .map(|counts| counts.iter().filter(|(it, _)| *it != Some(mode)).count());
-    let feature = if on_demand == 0 && all > 0 { Feature::EntityModes } else { Feature::Voters };
-
-    if let Some(name) = node.members.lacking(feature).min() {
-        return Some(format!("the member {name} must be upgraded first"));
-    }
     let mut runners =
         node.members.iter().filter(|it| it.offers(kind) && it.info.metadata.weight > 0);
     let other = runners
@@ -220,9 +211,6 @@ fn dissent(node: &Node, kind: &Kind, mode: Exclusivity) -> Option<String> {
 
 /// Returns which member is not ready to run singletons in `mode`, if there is one.
 fn dissenting_voter(node: &Node, mode: Exclusivity) -> Option<String> {
-    if let Some(name) = node.members.lacking(Feature::Singletons).min() {
-        return Some(format!("the member {name} must be upgraded first"));
-    }
     let other = node.members.voters().find(|voter| {
         let Some(record) = &voter.record else { return false };
         record.quorum.map(|size| Exclusivity::Quorum { size }) != Some(mode)
@@ -234,8 +222,7 @@ fn dissenting_voter(node: &Node, mode: Exclusivity) -> Option<String> {
 fn obstacle(node: &Node, old: Exclusivity, new: Exclusivity) -> Option<String> {
     let members = &node.members;
     let is_changing = members.iter().any(|it| {
-        it.role == Role::Voter
-            && (it.info.status != MemberStatus::Active || !it.has_known_features())
+        it.role == Role::Voter && (it.info.status != MemberStatus::Active || !it.has_published())
     });
     if is_changing
         || !node.inspect().is_ready()

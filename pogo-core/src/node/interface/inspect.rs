@@ -13,7 +13,7 @@ use super::status_json::StatusJson;
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
-    node::{Feature, StopDelay, wire::AWAITS_TURN},
+    node::{StopDelay, wire::AWAITS_TURN},
     placement::cost_in,
     shard,
     shell::retire_command,
@@ -367,22 +367,15 @@ pub struct MemberView {
     /// The advertised address of the member's HTTP API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
-    /// The names of the features that the member supports. Empty for releases before 0.2.0.
+    /// The names of the features that the member supports. Empty until a joining member has announced them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub features: BTreeSet<String>,
     /// Whether the member votes, and whether it is only a client.
     #[serde(default)]
     pub role: crate::membership::Role,
-    /// The member's version of Pogo. `None` for 0.4.0 and earlier, and until a joining member has announced it.
+    /// The member's version of Pogo. `None` until a joining member has announced it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pogo_version: Option<String>,
-}
-
-impl MemberView {
-    /// Returns whether the member has announced `feature`. A joining member may not have yet.
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.features.contains(feature.name())
-    }
 }
 
 /// Which children to list.

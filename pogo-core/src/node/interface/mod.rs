@@ -7,5 +7,4 @@ pub mod inspect;
 pub mod output;
 pub mod request;
 
-pub(super) mod feature;
 mod status_json;

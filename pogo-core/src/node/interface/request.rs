@@ -292,14 +292,6 @@ pub enum RequestError {
         /// The requested name.
         name: MemberName,
     },
-    /// The request needs a feature that a live member lacks. Nothing was changed.
-    #[error("member {member:?} does not support `{feature}`: upgrade every member first")]
-    NeedsUpgrade {
-        /// The required feature.
-        feature: crate::node::Feature,
-        /// One of the members that lack it.
-        member: MemberName,
-    },
     /// A temporary child cannot be paused, because it runs at most once. Nothing was changed.
     #[error("{id:?} is temporary and could not be resumed: let it finish, or stop it")]
     TemporaryChild {

@@ -8,7 +8,7 @@ use crate::{
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        Feature, MembershipRequest, Node, Output, Reply, RequestError,
+        MembershipRequest, Node, Output, Reply, RequestError,
         child::{Child, Phase, state},
         cluster::Leaving,
         send_queue::Open,
@@ -180,7 +180,7 @@ impl Node {
         }
         self.departure.stage = Stage::Leaving;
         self.timers.arm(Timer::Leaving, self.now.mono + LEAVE_TIMEOUT);
-        if self.departure.is_ordered && self.members.all_support(Feature::SafeStops) {
+        if self.departure.is_ordered {
             self.publish_now(vec![OwnedKey::Drained]);
         }
         self.send_request(Open::Leave, MembershipRequest::Leave);

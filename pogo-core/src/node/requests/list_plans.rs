@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     id::{ChildId, MemberName, SetName},
     node::{
-        Declaration, Feature, Inspect, ListId, StartMode,
+        Declaration, Inspect, ListId, StartMode,
         features::sets::{
             Manifest,
             agreement::Agreement,
@@ -22,10 +22,6 @@ impl Inspect<'_> {
     pub(crate) fn has_central_store(self) -> Option<bool> {
         let session = &self.node().session;
         session.is_live().then(|| session.has_compare_and_set())
-    }
-
-    pub(crate) fn member_without_sets(self) -> Option<MemberName> {
-        self.node().members.lacking(Feature::Sets).min().cloned()
     }
 
     pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {

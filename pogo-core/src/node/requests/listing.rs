@@ -188,21 +188,6 @@ impl<'a> Inspect<'a> {
         self.0.session.has_compare_and_set()
     }
 
-    /// Returns whether no live member is known to lack a feature.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn all_support(self, feature: crate::node::Feature) -> bool {
-        self.0.members.all_support(feature)
-    }
-
-    /// Returns the features that no live member is known to lack, or none before the first snapshot has been read.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn common_features(self) -> impl Iterator<Item = crate::node::Feature> {
-        let members = &self.0.members;
-        let is_informed = self.0.session.is_live() || self.0.session.settled_once;
-        let all = crate::node::Feature::ALL.iter().copied();
-        all.filter(move |it| is_informed && members.all_support(*it))
-    }
-
     #[cfg(feature = "runtime")]
     pub(crate) const fn capabilities(self) -> Option<&'a crate::membership::Capabilities> {
         self.0.session.capabilities.as_ref()
@@ -221,14 +206,20 @@ impl<'a> Inspect<'a> {
         self.0.takeover.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
     }
 
-    /// Returns a member of an older release that would count this non-voter towards its quorum. On a store, a quorum
-    /// depends on the member's own lease instead (R17).
+    /// Returns the live members whose release cannot form a cluster with this one, sorted by name (R28).
+    ///
+    /// Returns `None` while this member is reading a snapshot, because it may have only some of a member's records.
     #[cfg(feature = "runtime")]
-    pub(crate) fn miscounting_member(self) -> Option<MemberName> {
-        let is_at_risk = self.0.members.own_role() != crate::membership::Role::Voter
-            && self.0.session.granted_role.is_none()
-            && !self.has_store();
-        is_at_risk.then(|| self.0.members.lacking(crate::node::Feature::Voters).min().cloned())?
+    pub(crate) fn unsupported_members(self) -> Option<Vec<MemberName>> {
+        let session = &self.0.session;
+        if !session.is_live() || session.diff.is_in_progress() {
+            return None;
+        }
+
+        let unsupported = self.0.members.iter().filter(|member| member.is_unsupported());
+        let mut names: Vec<_> = unsupported.map(|member| member.info.id.name.clone()).collect();
+        names.sort();
+        Some(names)
     }
 
     /// Returns the number of known ids, including terminated children.

@@ -10,7 +10,7 @@ use crate::{
     id::{BootId, MemberName, RequestId},
     membership::{Expect, Put},
     node::{
-        Event, Feature, Node, Output, Reply, RequestError,
+        Event, Node, Output, Reply, RequestError,
         send_queue::Purpose,
         timers::Timer,
         wire::{DrainOrder, MemberRecord, member_key, to_json},
@@ -40,8 +40,6 @@ impl Node {
     pub(super) fn on_forget(&mut self, request: RequestId, name: MemberName) {
         let error = if self.members.by_name(&name).is_some() {
             RequestError::MemberIsLive { name }
-        } else if let Some(member) = self.members.lacking(Feature::Forget).min().cloned() {
-            RequestError::NeedsUpgrade { feature: Feature::Forget, member }
         } else if self.has_failed(&name) {
             return self.change_member(request, name, MemberAction::Forget);
         } else {

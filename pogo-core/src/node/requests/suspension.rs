@@ -9,7 +9,7 @@ use super::{
 use crate::{
     id::{ChildId, RequestId},
     node::{
-        Feature, Node, Output, Reply, RequestError, StartMode,
+        Node, Output, Reply, RequestError, StartMode,
         child::{Child, Local},
         features::entities,
         register::Transition,
@@ -67,16 +67,10 @@ impl Node {
             let must_read = transition != Transition::Wake && open.found.is_none();
             return if must_read { Next::Read } else { finish(Ok(present.is_some())) };
         };
-        if matches!(transition, Transition::Pause | Transition::Hold(_)) {
-            if spec.restart == Restart::Temporary {
-                return finish(Err(RequestError::TemporaryChild { id: spec.id.clone() }));
-            }
-            if let Some(member) = self.members.lacking(Feature::Suspension).min().cloned() {
-                return finish(Err(RequestError::NeedsUpgrade {
-                    feature: Feature::Suspension,
-                    member,
-                }));
-            }
+        if matches!(transition, Transition::Pause | Transition::Hold(_))
+            && spec.restart == Restart::Temporary
+        {
+            return finish(Err(RequestError::TemporaryChild { id: spec.id.clone() }));
         }
         Next::Write(Some(Arc::clone(spec)))
     }

@@ -99,8 +99,6 @@ pub(in crate::node) enum ChildWrite {
     Repair,
     /// The member crashes attributed to a starting child (R11).
     Crashes,
-    /// The copy of a changed alarm, while a member of 0.3.0 depends on it (R35).
-    AlarmCopy,
     /// A write whose result the child does not need. It is queued as [`Purpose::Fact`].
     Background,
 }

@@ -195,7 +195,7 @@ impl Node {
                         self.note_change_failure(&purpose, Some(error));
                         self.send_queue.failed.puts.push(Write { put, purpose, since });
                     } else {
-                        self.on_put_refused(purpose, put.record.stamp, error);
+                        self.on_put_refused(purpose, error);
                     }
                 }
             }
@@ -240,15 +240,15 @@ impl Node {
     }
 
     /// Handles a write that the backend rejected permanently.
-    fn on_put_refused(&mut self, purpose: Purpose, stamp: Stamp, error: &MembershipError) {
+    fn on_put_refused(&mut self, purpose: Purpose, error: &MembershipError) {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
             Purpose::MemberChange(request) => {
                 self.reply_about_member(request, Err(RequestError::Refused(error.clone())));
             }
             Purpose::Child(id, ChildWrite::Fork) => self.report_state_lost(&id, error.to_string()),
-            Purpose::Child(id, write @ (ChildWrite::State { .. } | ChildWrite::AlarmCopy)) => {
-                self.with_child(&id, |view| responses::on_refused(view, write, stamp, error));
+            Purpose::Child(id, ChildWrite::State { sequence, .. }) => {
+                self.with_child(&id, |view| responses::on_state_refused(view, sequence, error));
             }
             Purpose::Withdrawn => {}
             Purpose::Child(..) | Purpose::Fact | Purpose::WriteBack => {

@@ -3,7 +3,8 @@
 use super::{state_loss::roll_back, *};
 use crate::{
     history::SpecPosition,
-    node::wire::{AlarmRecord, alarm_key, to_json},
+    node::wire::{AlarmRecord, alarm_key, state_key, to_json},
+    record::{Stage, Stamp},
 };
 
 /// The due time of the alarms here, a minute after a test node has started.
@@ -35,29 +36,40 @@ fn handle(solo: &mut TestNode, (run, number): (RunId, u64)) {
     solo.input(Input::ChildHandledAlarm { child: id("x"), run, number });
 }
 
-/// Returns the tombstone that 0.3.0 writes when its run has handled the stored alarm.
-fn handled_by_0_3_0(solo: &TestNode) -> Record {
-    let mut stamp = solo.store[&alarm_key(&id("x"))].stamp;
-    stamp.version =
-        Version::of(stamp.version.hlc, BootId::from_random(stamp.version.author.bits() + 1), None);
-    Record { stamp, value: None }
-}
+/// The author of the copies that 0.8.0 writes to `alarm/<id>`.
+const COPY: BootId = BootId::from_random(0);
+/// A process of 0.3.0, which has its alarms only in that record.
+const PROCESS: BootId = BootId::from_random(77);
 
-/// Delivers an alarm record above the stored one. Without `author`, it is a copy.
-fn overwrite_record(solo: &mut TestNode, at: u64, author: Option<u128>) {
-    let key = alarm_key(&id("x"));
+/// Delivers the record `alarm/<id>`, above the stored one and the latest alarm change.
+fn write_record(solo: &mut TestNode, child: &str, at: Option<u64>, author: BootId) {
+    let key = alarm_key(&id(child));
     let node = solo.node.inspect();
-    let spec = SpecPosition::of(node.record(&id("x")).unwrap().0.version);
-    let alarm = AlarmRecord {
-        at: WallTime::from_millis(at),
-        kind: node.spec(&id("x")).unwrap().kind.clone(),
-        spec,
-    };
-    let mut record = Record { value: Some(to_json(&alarm).unwrap()), ..solo.store[&key].clone() };
-    record.stamp.version.hlc += 10;
-    record.stamp.version.author = author.map_or(record.stamp.version.author, BootId::from_random);
+    let spec = SpecPosition::of(node.record(&id(child)).unwrap().0.version);
+    let kind = Kind::new("k").unwrap();
+    let alarm = at.map(|at| AlarmRecord { at: WallTime::from_millis(at), kind, spec });
+    let value = alarm.map(|alarm| to_json(&alarm).unwrap());
+
+    let above = solo.store.get(&key).map_or(0, |stored| stored.stamp.version.hlc + 1);
+    let changed = solo.node.children.get(&id(child)).unwrap().latest_alarm().changed;
+    let version = Version::of(changed.max(above), author, value.as_deref());
+    let record = Record { stamp: Stamp { version, stage: Stage::Live }, value };
+
     solo.store.insert(key.clone(), record.clone());
     solo.event(membership::Event::Shared(vec![(key, record)]));
+}
+
+/// Returns a node that has only the stored records, without those under `lost`.
+fn restarted(solo: &TestNode, lost: &[Key]) -> TestNode {
+    let mut next = TestNode::new();
+    next.store = solo.store.clone();
+    next.store.retain(|key, _| !lost.contains(key));
+    next.event(membership::Event::Shared(next.store.clone().into_iter().collect()));
+    next
+}
+
+fn change(solo: &mut TestNode, change: AlarmChange) {
+    solo.input(Input::ChildSetsAlarm { child: id("x"), run: solo.run_of("x"), number: 2, change });
 }
 
 fn due_time(solo: &TestNode) -> Option<u64> {
@@ -85,7 +97,7 @@ fn alarm_is_not_early_and_each_run_receives_it_until_one_has_handled_it() {
     let [first, second] = solo.alarms[..] else { panic!("{:?}", solo.alarms) };
     assert_ne!(first.0, second.0);
     handle(&mut solo, second);
-    assert_eq!(solo.store[&alarm_key(&id("x"))].value, None);
+    assert_eq!(due_time(&solo), None);
 
     solo.exit("x", ExitReason::Failed("bad".to_owned()));
     reach(&mut solo, DUE);
@@ -116,7 +128,7 @@ fn next_owner_wakes_a_child_whose_owner_has_failed_to() {
     go_idle(&mut former, &child);
     let mut solo = TestNode::new();
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.store = former.store;
     solo.event(membership::Event::Shared(solo.store.clone().into_iter().collect()));
     reach(&mut solo, DUE);
@@ -143,13 +155,10 @@ fn stale_acknowledgement_does_not_remove_a_newer_alarm() {
     let mut solo = armed();
     reach(&mut solo, DUE);
     let first = solo.alarms[0];
-    let tombstone = handled_by_0_3_0(&solo);
     set(&mut solo, "x", DUE + 1_000);
     reach(&mut solo, DUE + 1_000);
     assert_eq!(solo.alarms.len(), 2);
     handle(&mut solo, first);
-    // As from an earlier holder whose write was delayed.
-    solo.event(membership::Event::Shared(vec![(alarm_key(&id("x")), tombstone)]));
     assert_eq!(due_time(&solo), Some(DUE + 1_000));
 }
 
@@ -170,26 +179,11 @@ fn alarm_ends_with_the_life_of_its_child() {
 }
 
 #[test]
-fn change_is_refused_while_an_older_member_is_live() {
-    let mut solo = TestNode::new();
-    let child = TestNode::child_of("a");
-    solo.running(&child);
-    solo.join("b");
-    set(&mut solo, &child, DUE);
-    assert!(!solo.store.contains_key(&alarm_key(&id(&child))));
-    solo.upgrade("b");
-    set(&mut solo, &child, DUE);
-    assert!(matches!(solo.alarm_results[..], [Some(_), None]), "{:?}", solo.alarm_results);
-}
-
-#[test]
 fn alarm_is_written_back_after_the_store_has_lost_it() {
     let mut solo = armed();
-    let record = solo.store[&alarm_key(&id("x"))].clone();
     solo.store.clear();
     roll_back(&mut solo);
-    assert_eq!(solo.store.get(&alarm_key(&id("x"))), Some(&record));
-    assert_eq!(due_time(&solo), Some(DUE));
+    assert_eq!(due_time(&restarted(&solo, &[])), Some(DUE));
 }
 
 #[test]
@@ -199,6 +193,7 @@ fn alarm_is_collected_only_with_its_child() {
     for child in ["x", "stopped"] {
         solo.running(child);
         set(&mut solo, child, DUE * 1_000);
+        write_record(&mut solo, child, Some(DUE * 1_000), COPY);
     }
     solo.terminate("stopped");
     solo.exit("stopped", ExitReason::Normal);
@@ -211,21 +206,89 @@ fn alarm_is_collected_only_with_its_child() {
 }
 
 #[test]
-fn stale_copy_is_ignored_and_repaired() {
+fn alarm_is_stored_only_in_the_history() {
     let mut solo = armed();
-    let copy = solo.store[&alarm_key(&id("x"))].value.clone();
-    overwrite_record(&mut solo, DUE * 2, None);
-    assert_eq!((due_time(&solo), &solo.store[&alarm_key(&id("x"))].value), (Some(DUE), &copy));
+    change(&mut solo, AlarmChange::Cancel);
+    assert!(!solo.store.contains_key(&alarm_key(&id("x"))));
+}
+
+/// An owner of 0.8.0 would write a deleted copy again, in an endless loop.
+#[test]
+fn copy_that_equals_the_history_stays() {
+    let mut solo = armed();
+    let puts = solo.puts.len();
+    write_record(&mut solo, "x", Some(DUE), COPY);
+    solo.advance(Duration::from_secs(10));
+    assert_eq!(solo.puts.len(), puts);
+}
+
+/// The record decides if there is no entry, both in this release and in 0.8.0.
+#[test]
+fn ended_alarm_does_not_return_from_its_record_if_the_history_is_lost() {
+    let endings: [fn(&mut TestNode); 3] = [
+        |solo| change(solo, AlarmChange::Cancel),
+        |solo| change(solo, AlarmChange::At(WallTime::from_millis(DUE * 2))),
+        |solo| {
+            reach(solo, DUE);
+            handle(solo, solo.alarms[0]);
+        },
+    ];
+    for (end, author) in endings.iter().flat_map(|end| [(end, COPY), (end, PROCESS)]) {
+        let mut solo = armed();
+        write_record(&mut solo, "x", Some(DUE), author);
+        end(&mut solo);
+
+        let record = &solo.store[&alarm_key(&id("x"))];
+        assert_eq!((&record.value, record.stamp.version.author), (&None, COPY));
+        assert_eq!(due_time(&restarted(&solo, &[])), due_time(&solo), "the history must decide");
+        assert_eq!(due_time(&restarted(&solo, &[state_key(&id("x"))])), None);
+    }
+}
+
+/// 0.8.0 has cancelled the alarm during a rollback, and has stopped before it could update the copy.
+#[test]
+fn next_owner_deletes_the_copy_of_a_cancelled_alarm() {
+    let mut solo = armed();
+    write_record(&mut solo, "x", Some(DUE), COPY);
+    let copy = solo.store[&alarm_key(&id("x"))].clone();
+    change(&mut solo, AlarmChange::Cancel);
+    solo.store.insert(alarm_key(&id("x")), copy);
+
+    let mut next = restarted(&solo, &[]);
+    reach(&mut next, DUE);
+    assert_eq!((due_time(&next), next.alarms.len()), (None, 0));
+    assert_eq!(next.store[&alarm_key(&id("x"))].value, None);
 }
 
 #[test]
-fn later_change_by_0_3_0_decides_even_after_that_member_has_left() {
+fn late_copy_is_ignored_and_deleted() {
     let mut solo = armed();
-    overwrite_record(&mut solo, DUE * 2, Some(77));
+    for _ in 0..2 {
+        write_record(&mut solo, "x", Some(DUE * 2), COPY);
+        assert_eq!((due_time(&solo), &solo.store[&alarm_key(&id("x"))].value), (Some(DUE), &None));
+    }
+}
+
+#[test]
+fn alarm_that_is_only_in_its_record_is_kept_and_written_back() {
+    for author in [COPY, PROCESS] {
+        let mut solo = TestNode::new();
+        solo.running("x");
+        write_record(&mut solo, "x", Some(DUE), author);
+        solo.store.clear();
+        roll_back(&mut solo);
+        assert_eq!(due_time(&restarted(&solo, &[])), Some(DUE));
+    }
+}
+
+#[test]
+fn later_change_by_0_3_0_decides() {
+    let mut solo = armed();
+    write_record(&mut solo, "x", Some(DUE * 2), PROCESS);
     assert_eq!(due_time(&solo), Some(DUE * 2));
     set(&mut solo, "x", DUE);
     assert_eq!(due_time(&solo), Some(DUE));
-    solo.event(membership::Event::Shared(vec![(alarm_key(&id("x")), handled_by_0_3_0(&solo))]));
+    write_record(&mut solo, "x", None, PROCESS);
     assert_eq!(due_time(&solo), None);
 }
 

@@ -1,17 +1,12 @@
-//! Placement with allow-lists (R28), including clusters with an older release that ignores them.
+//! Placement with allow-lists (R28).
 
 use super::*;
 
-/// Returns a member that allows `programs`, or every program if the list is empty.
-fn offering(name: &str, programs: &[&str]) -> MemberInfo {
-    let mut info = info(name, MemberStatus::Active);
-    let mut metadata = metadata();
-    if !programs.is_empty() {
-        let only = Only::new("program", programs.iter().map(ToString::to_string));
-        metadata.kinds.extend(only.to_kinds(&Kind::new("k").unwrap()));
-    }
-    info.metadata = Arc::new(metadata);
-    info
+/// Adds a member that allows `programs`.
+fn join_allowing(solo: &mut TestNode, name: &str, programs: &[&str]) {
+    let peer = TestNode::with(&Config { allow_lists: lists(programs), ..Config::default() });
+    solo.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
+    solo.owned(name, &OwnedKey::Metadata, peer.published[&OwnedKey::Metadata.to_key()].clone());
 }
 
 fn runs(child: &str, program: &str) -> ChildSpec {
@@ -31,8 +26,8 @@ fn children_go_only_where_their_program_is_allowed() {
         let program = ["/bin/a", "/bin/b", "/bin/c"][n % 3];
         solo.start(runs(&format!("before{n}"), program)).unwrap();
     }
-    solo.event(membership::Event::MemberUp(offering("b", &["/bin/b"])));
-    solo.event(membership::Event::MemberUp(offering("c", &["/bin/b", "/bin/c"])));
+    join_allowing(&mut solo, "b", &["/bin/b"]);
+    join_allowing(&mut solo, "c", &["/bin/b", "/bin/c"]);
     let mut owned = BTreeMap::new();
     for n in 0..30 {
         let program = ["/bin/a", "/bin/b", "/bin/c"][n % 3];
@@ -53,10 +48,7 @@ fn children_go_only_where_their_program_is_allowed() {
 
 #[test]
 fn disallowed_program_is_the_pending_reason() {
-    let mut solo = TestNode::joining(&Config::default());
-    solo.node.config.metadata = offering("a", &["/bin/a"]).metadata.as_ref().clone();
-    solo.event(membership::Event::Reset { rolled_back: false });
-    solo.event(membership::Event::Synced);
+    let mut solo = TestNode::with(&Config { allow_lists: lists(&["/bin/a"]), ..Config::default() });
     solo.start(runs("x", "/bin/x")).unwrap();
     let field = "program".to_owned();
     let value = "/bin/x".to_owned();
@@ -75,56 +67,18 @@ fn disallowed_program_is_the_pending_reason() {
         "the displayed kinds must match the metadata"
     );
     // A new member allows the program.
-    solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
+    join_allowing(&mut solo, "b", &["/bin/x"]);
     assert_eq!(owner(&solo, "x").as_deref(), Some("b"));
-}
-
-/// Compares placement by the old and new releases. `a` and `b` publish allow-lists, and `o` runs
-/// the old release.
-#[test]
-fn mixed_releases_neither_duplicate_nor_lose_children() {
-    let mut new = TestNode::new();
-    let mut old = TestNode::new();
-    let allowed = [("a", "/bin/a"), ("b", "/bin/b")];
-    for (name, program) in allowed {
-        new.event(membership::Event::MemberUp(offering(name, &[program])));
-        old.event(membership::Event::MemberUp(offering(name, &[])));
-    }
-    new.node.config.metadata = offering("a", &["/bin/a"]).metadata.as_ref().clone();
-    new.node.set_my_status(MemberStatus::Active);
-    for solo in [&mut new, &mut old] {
-        solo.event(membership::Event::MemberUp(offering("o", &[])));
-    }
-    let mut waits = 0;
-    for n in 0..300 {
-        let child = format!("x{n}");
-        let program = ["/bin/a", "/bin/b"][n % 2];
-        for solo in [&mut new, &mut old] {
-            solo.start(runs(&child, program)).unwrap();
-        }
-        let by_new = owner(&new, &child).unwrap();
-        let by_old = owner(&old, &child).unwrap();
-        let runs_there = by_old == "o" || allowed.contains(&(&*by_old, program));
-        if runs_there {
-            assert_eq!(by_new, by_old, "both releases must keep the child on its member");
-        } else {
-            // The old owner rejects the program. An old member starts only children that it
-            // believes it owns.
-            assert_ne!(by_new, by_old);
-            waits += u32::from(by_new == "o");
-        }
-    }
-    assert!((1..100).contains(&waits), "{waits} children wait for the old release to leave");
 }
 
 #[test]
 fn long_allow_list_restricts_placement() {
-    let only = Only::new("program", (0..1_000).map(|n| format!("/bin/{n}")));
+    let only = AllowList::new("program", (0..1_000).map(|n| format!("/bin/{n}")));
     let allow_lists = [(Kind::new("k").unwrap(), only)].into();
     let mut solo = TestNode::with(&Config { allow_lists, ..Config::default() });
     solo.start(runs("listed", "/bin/999")).unwrap();
     solo.start(runs("unlisted", "/bin/x")).unwrap();
-    solo.event(membership::Event::MemberUp(offering("b", &[])));
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
     let published = solo.published[&OwnedKey::Metadata.to_key()].clone();
     solo.owned("b", &OwnedKey::Metadata, published);
     assert!(owner(&solo, "listed").is_some());
@@ -133,16 +87,16 @@ fn long_allow_list_restricts_placement() {
 
 #[test]
 fn allowing_one_waiting_program_does_not_place_the_others() {
-    let allow_lists = [(Kind::new("k").unwrap(), Only::new("program", []))].into();
+    let allow_lists = [(Kind::new("k").unwrap(), AllowList::new("program", []))].into();
     let mut solo = TestNode::with(&Config { allow_lists, ..Config::default() });
     solo.start(runs("x", "/bin/x")).unwrap();
     solo.start(runs("y", "/bin/y")).unwrap();
-    solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
+    join_allowing(&mut solo, "b", &["/bin/x"]);
     assert_eq!((owner(&solo, "x").as_deref(), owner(&solo, "y")), (Some("b"), None));
 }
 
-fn lists(programs: &[&str]) -> BTreeMap<Kind, Only> {
-    let only = Only::new("program", programs.iter().map(ToString::to_string));
+fn lists(programs: &[&str]) -> BTreeMap<Kind, AllowList> {
+    let only = AllowList::new("program", programs.iter().map(ToString::to_string));
     [(Kind::new("k").unwrap(), only)].into()
 }
 
@@ -151,7 +105,7 @@ fn changed_list_replaces_the_one_that_a_peer_saw_at_the_join() {
     let mut changing = TestNode::new();
     changing.input(Input::AllowLists(lists(&["/bin/new"])));
     let mut peer = TestNode::with(&Config { allow_lists: lists(&[]), ..Config::default() });
-    peer.event(membership::Event::MemberUp(offering("b", &["/bin/old"])));
+    join_allowing(&mut peer, "b", &["/bin/old"]);
     peer.start(runs("old", "/bin/old")).unwrap();
     peer.start(runs("new", "/bin/new")).unwrap();
     assert_eq!((owner(&peer, "old").as_deref(), owner(&peer, "new")), (Some("b"), None));
@@ -162,23 +116,11 @@ fn changed_list_replaces_the_one_that_a_peer_saw_at_the_join() {
 #[test]
 fn newly_allowed_child_starts_only_after_peers_have_seen_the_list() {
     let mut solo = TestNode::with(&Config { allow_lists: lists(&[]), ..Config::default() });
-    solo.event(membership::Event::MemberUp(offering("b", &["/bin/b"])));
+    join_allowing(&mut solo, "b", &["/bin/b"]);
     solo.agree("b");
     solo.start(runs("x", "/bin/x")).unwrap();
     solo.input(Input::AllowLists(lists(&["/bin/x"])));
     assert_eq!(solo.published("x"), None);
     solo.agree("b");
     assert_eq!(solo.published("x"), Some(ReportPhase::Starting));
-}
-
-#[test]
-fn list_cannot_change_while_an_older_member_is_live() {
-    let mut solo = TestNode::with(&Config { allow_lists: lists(&["/bin/a"]), ..Config::default() });
-    solo.event(membership::Event::MemberUp(offering("b", &[])));
-    solo.agree("b");
-    assert_eq!(solo.node.check_allow_lists(&lists(&["/bin/a"])), Ok(()));
-    let refusal = solo.node.check_allow_lists(&lists(&["/bin/b"])).unwrap_err();
-    assert!(refusal.to_string().contains("upgrade"), "{refusal}");
-    solo.upgrade("b");
-    assert_eq!(solo.node.check_allow_lists(&lists(&["/bin/b"])), Ok(()));
 }

@@ -39,14 +39,12 @@ fn verdict(solo: &TestNode) -> Verdict {
 }
 
 #[test]
-fn list_waits_for_other_callers_and_for_older_releases() {
+fn list_waits_for_other_callers() {
     let mut solo = proposing(true);
     assert_eq!(verdict(&solo), Verdict::Wait(vec![member_id("b").name]));
     // This copies the node's own record, with its proposal.
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     assert_eq!(verdict(&solo), Verdict::Apply);
-    solo.join("old");
-    assert_eq!(verdict(&solo), Verdict::Wait(vec![member_id("old").name]));
 }
 
 #[test]

@@ -14,7 +14,7 @@ impl TestNode {
         let metadata = Arc::new(MemberMetadata { weight, ..metadata() });
         let info = MemberInfo { metadata, ..info(name, MemberStatus::Active) };
         self.event(membership::Event::MemberUp(info));
-        self.upgrade(name);
+        self.publish_metadata(name);
         self.agree(name);
     }
 
@@ -136,20 +136,6 @@ fn replacement_starts_where_the_child_ran() {
 }
 
 #[test]
-fn rules_are_suspended_while_an_older_member_is_live() {
-    let mut solo = TestNode::new();
-    let child = TestNode::child_of("b");
-    solo.start(spec(&child).spread("g")).unwrap();
-    solo.join("b");
-    assert_eq!(solo.owned_after_pass("b"), [id(&child)]);
-    assert!(solo.placement_reasons(&child).ends_with("until these members are upgraded: b"));
-    let error = solo.start(spec("x").spread("g")).unwrap_err().to_string();
-    assert!(error.ends_with("member b must be upgraded first"), "{error}");
-    solo.down("b", DownReason::Left);
-    assert!(solo.placement_reasons(&child).ends_with("spread \"g\": 1 of 1 children on a"));
-}
-
-#[test]
 fn spec_that_contradicts_its_group_is_rejected_unless_the_whole_group_changes() {
     let rules: [fn(ChildSpec, &str) -> ChildSpec; 2] =
         [|it, value| it.spread_by("g", value), |it, value| it.colocate("g").require("l", value)];
@@ -166,26 +152,8 @@ fn spec_that_contradicts_its_group_is_rejected_unless_the_whole_group_changes() 
 }
 
 #[test]
-fn costs_count_unless_a_member_that_can_hold_children_is_outdated() {
+fn cost_counts_towards_the_load() {
     let mut solo = bounded();
     solo.start(spec("heavy").cost(9)).unwrap();
-    let join_outdated = |solo: &mut TestNode, name: &str, weight: u16| {
-        solo.join_with_weight(name, weight);
-        let mut record = solo.node.own_metadata();
-        record.features.remove(Feature::Costs.name());
-        solo.owned(name, &OwnedKey::Metadata, Some(wire::to_json(&record).unwrap()));
-    };
-
-    join_outdated(&mut solo, "client", 0);
-    assert!(solo.placement_reasons("heavy").contains("a has a load of 9,"));
-
-    join_outdated(&mut solo, "old", 1);
-    let reasons = solo.placement_reasons("heavy");
-    assert!(
-        reasons.contains("a has a load of 1,") && reasons.ends_with("upgraded: old"),
-        "{reasons}"
-    );
-
-    solo.down("old", DownReason::Left);
     assert!(solo.placement_reasons("heavy").contains("a has a load of 9,"));
 }

@@ -130,7 +130,7 @@ fn left_after_a_move(solo: &mut TestNode, b_runs_it: bool) -> membership::Event 
     let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.want("b", &child);
     solo.exit(&child, ExitReason::Normal);
     if b_runs_it {

@@ -75,18 +75,3 @@ fn named_modes_and_other_kinds_are_unchanged() {
     solo.start(spec("x")).unwrap();
     assert_eq!(stored_mode(&solo), None);
 }
-
-#[test]
-#[cfg(feature = "runtime")]
-fn correction_waits_for_the_upgrade_of_every_member() {
-    let mut solo = runner();
-    let mut older = solo.node.own_metadata();
-    older.features.remove(Feature::EntityModes.name());
-    solo.join("b");
-    solo.owned("b", &OwnedKey::Metadata, wire::to_json(&older).ok());
-    solo.learn_of_remote(spec("x"));
-
-    let change = solo.node.inspect().mode_changes().remove(0);
-    assert!(!change.is_agreed);
-    assert_eq!(change.waits_for.unwrap(), "the member b must be upgraded first");
-}

@@ -7,7 +7,7 @@ fn checking() -> (TestNode, String) {
     let mut solo = TestNode::with(&Config { check_moves: true, ..Config::default() });
     let child = TestNode::child_of("a");
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.learn_of_remote(spec(&child));
     assert!(!solo.wants(&child));
     (solo, child)
@@ -130,7 +130,7 @@ fn beside_working_peer() -> (TestNode, String) {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("a");
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.learn_of_remote(spec(&TestNode::child_of("b")));
     solo.running(&child);
     (solo, child)
@@ -205,20 +205,6 @@ fn failures_after_a_stable_run_do_not_undo_the_move() {
     solo.advance(Duration::from_secs(10));
     fail(&mut solo, &child, 4);
     assert!(!rejects(&solo, &child));
-}
-
-#[test]
-fn child_is_not_left_to_a_member_that_ignores_rejections() {
-    let mut solo = TestNode::new();
-    let child = TestNode::child_of("a");
-    solo.join("b");
-    solo.start(spec(&child)).unwrap();
-    for is_upgraded in [false, true] {
-        solo.exit(&child, ExitReason::Unstartable("no".to_owned()));
-        assert_eq!(rejects(&solo, &child), is_upgraded);
-        solo.upgrade("b");
-        solo.advance(Duration::from_secs(1));
-    }
 }
 
 #[test]

@@ -138,21 +138,6 @@ fn orphaned_state_is_collected_unless_its_spec_is_unreadable() {
 }
 
 #[test]
-fn nothing_is_collected_while_an_older_release_is_a_member() {
-    let mut solo = member();
-    solo.running("x");
-    stop(&mut solo, "x");
-    // Without compare-and-set, every member collects tombstones.
-    solo.node.session.capabilities.as_mut().unwrap().compare_and_set = Guarantee::None;
-    solo.join("b");
-    pass_minutes(&mut solo, 120);
-    assert_eq!(keys(&solo), ["spec/x"]);
-    solo.upgrade("b");
-    pass_minutes(&mut solo, 11);
-    assert!(solo.store.is_empty());
-}
-
-#[test]
 fn late_removal_event_does_not_stop_a_child_that_was_started_again() {
     let mut solo = member();
     solo.running("x");

@@ -719,12 +719,12 @@ fn longer_grace_period_starts_only_after_a_quorum_has_answered_again() {
 const PEERS: [&str; 4] = ["b", "c", "d", "e"];
 
 impl TestNode {
-    /// Returns a cluster of five upgraded members, in which this one runs the returned child with a short grace period.
+    /// Returns a cluster of five members, in which this one runs the returned child with a short grace period.
     fn holder() -> (Self, String) {
         let child = Self::child_of_then_a("a");
         let mut solo = Self::five(&child);
         for name in PEERS {
-            solo.upgrade(name);
+            solo.publish_metadata(name);
         }
         solo.hear_for(WINDOW * 12, &PEERS);
         solo.ready(&child);
@@ -794,17 +794,6 @@ fn quorum_run_restarts_only_for_a_grace_period_below_its_first() {
     assert_eq!(solo.stopped[0].2, StopReason::Replaced);
 }
 
-#[test]
-fn quorum_run_restarts_for_a_changed_grace_period_beside_an_older_member() {
-    let (mut solo, child) = TestNode::holder();
-    let mut older = solo.node.own_metadata();
-    older.features.remove(Feature::GraceChanges.name());
-    solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&older).unwrap()));
-
-    solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
-    assert_eq!(solo.stopped[0].2, StopReason::Replaced);
-}
-
 /// The child moved from `b` to `c`, and the records of `c` are slow to reach its hash owner (R21).
 #[test]
 fn balanced_quorum_orphan_waits_for_the_views_of_all_members() {
@@ -812,7 +801,7 @@ fn balanced_quorum_orphan_waits_for_the_views_of_all_members() {
     let mut solo = solo(false);
     for name in ["b", "c", "b"] {
         solo.join(name);
-        solo.upgrade(name);
+        solo.publish_metadata(name);
     }
     let view = solo.node.members.view(2);
     solo.owned("b", &OwnedKey::View, Some(to_packed(&view).unwrap()));

@@ -3,18 +3,85 @@
 use super::*;
 
 #[test]
-fn only_members_of_older_releases_lack_features() {
-    let mut solo = TestNode::new();
-    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
-    assert!(
-        solo.node.members.all_support(Feature::LongAllowLists),
-        "the records of b are still in transit"
-    );
-    solo.upgrade("b");
-    solo.agree("b");
-    solo.join("old");
-    let lacking: Vec<_> = solo.node.members.lacking(Feature::LongAllowLists).collect();
-    assert_eq!(lacking, [&member_id("old").name]);
+fn member_announces_every_feature_that_0_8_0_checks() {
+    let solo = TestNode::new();
+    let published = solo.published[&OwnedKey::Metadata.to_key()].as_ref().unwrap();
+    let features = wire::MetadataRecord::read(published).unwrap().features;
+
+    assert_eq!(features.len(), 25);
+    assert_eq!(solo.node.inspect().members()[0].features, features);
+}
+
+#[cfg(feature = "runtime")]
+mod unsupported_members {
+    use membership::Role;
+
+    use super::*;
+
+    fn unsupported(solo: &TestNode) -> Option<Vec<String>> {
+        let names = solo.node.inspect().unsupported_members()?;
+        Some(names.iter().map(ToString::to_string).collect())
+    }
+
+    fn join_without_costs(solo: &mut TestNode, name: &str) {
+        let mut record = solo.node.own_metadata();
+        assert!(record.features.remove("costs"));
+
+        solo.join(name);
+        solo.owned(name, &OwnedKey::Metadata, wire::to_json(&record).ok());
+    }
+
+    #[test]
+    fn member_without_costs_or_without_a_record_is_unsupported_while_it_is_live() {
+        let mut solo = TestNode::new();
+        join_without_costs(&mut solo, "b");
+        solo.join("c");
+        assert_eq!(unsupported(&solo).unwrap(), ["b", "c"]);
+
+        solo.down("b", DownReason::Failed);
+        solo.down("c", DownReason::Left);
+        assert_eq!(unsupported(&solo).unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn current_member_is_never_unsupported() {
+        for role in [Role::Voter, Role::NonVoter, Role::Client] {
+            let mut solo = TestNode::new();
+            let mut peer = info("b", MemberStatus::Active);
+            Arc::make_mut(&mut peer.metadata).set_role(role);
+            solo.event(membership::Event::MemberUp(peer));
+            assert_eq!(unsupported(&solo).unwrap(), [""; 0], "its records are in transit");
+
+            solo.publish_metadata("b");
+            solo.agree("b");
+            solo.owned("b", &OwnedKey::Metadata, None);
+            assert_eq!(unsupported(&solo).unwrap(), [""; 0], "it is rejoining");
+        }
+    }
+
+    #[test]
+    fn undecodable_record_proves_nothing() {
+        for record in [r#"{"format":1,"features":["al"#, r#"{"format":2}"#] {
+            let mut solo = TestNode::new();
+            solo.join("b");
+            solo.owned("b", &OwnedKey::Metadata, Some(record.into()));
+            assert_eq!(unsupported(&solo).unwrap(), [""; 0], "{record}");
+        }
+    }
+
+    #[test]
+    fn incomplete_snapshot_proves_nothing() {
+        let mut solo = TestNode::joining(&Config::default());
+        for name in ["b", "c"] {
+            solo.event(membership::Event::Reset { rolled_back: false });
+            solo.join(name);
+            assert_eq!(unsupported(&solo), None);
+
+            solo.publish_metadata(name);
+            solo.event(membership::Event::Synced);
+            assert_eq!(unsupported(&solo).unwrap(), [""; 0]);
+        }
+    }
 }
 
 #[test]
@@ -29,7 +96,7 @@ fn additions_of_later_releases_are_read_and_other_formats_are_reported() {
     let later = r#"{"format":1,"features":["long-allow-lists","x"],"http":"http://b","y":1}"#;
     solo.owned("b", &OwnedKey::Metadata, Some(later.into()));
     let member = solo.node.inspect().members().pop().unwrap();
-    assert!(member.supports(Feature::LongAllowLists));
+    assert!(member.features.contains("long-allow-lists"));
     assert_eq!(member.http.as_deref(), Some("http://b"));
 }
 

@@ -487,8 +487,8 @@ impl TestNode {
         self.agree(name);
     }
 
-    /// Makes member `name` announce every feature. Until then it looks like an older release.
-    fn upgrade(&mut self, name: &str) {
+    /// Makes member `name` publish the same metadata record as this node.
+    fn publish_metadata(&mut self, name: &str) {
         let record = wire::to_json(&self.node.own_metadata()).unwrap();
         self.owned(name, &OwnedKey::Metadata, Some(record));
     }

@@ -11,7 +11,7 @@ fn cluster() -> (TestNode, String) {
     solo.node.session.capabilities.as_mut().unwrap().lease_ttl = Some(10 * SECOND);
     for peer in ["b", "c", "d"] {
         solo.join(peer);
-        solo.upgrade(peer);
+        solo.publish_metadata(peer);
     }
     solo.advance(SECOND);
 

@@ -18,7 +18,7 @@ fn cluster(leases: bool, failed: &[&str], live: &[&str]) -> TestNode {
     }
     for name in live {
         solo.join(name);
-        solo.upgrade(name);
+        solo.publish_metadata(name);
     }
     for name in live {
         solo.agree(name);
@@ -121,17 +121,14 @@ fn member_loses_its_quorum_when_a_peer_reports_it_as_forgotten() {
 }
 
 #[test]
-fn forget_needs_a_failed_member_and_an_upgraded_cluster() {
+fn forget_needs_a_failed_member() {
     let mut solo = cluster(false, &["c"], &["b"]);
     solo.puts.clear();
     for live in ["a", "b"] {
         assert!(matches!(forget(&mut solo, live), Err(RequestError::MemberIsLive { .. })));
     }
     assert!(matches!(forget(&mut solo, "x"), Err(RequestError::UnknownFailedMember { .. })));
-    solo.join("old");
-    assert!(matches!(forget(&mut solo, "c"), Err(RequestError::NeedsUpgrade { .. })));
     assert!(solo.puts.is_empty());
-    solo.upgrade("old");
     forget(&mut solo, "c").unwrap();
     forget(&mut solo, "c").expect("the request is idempotent");
 }

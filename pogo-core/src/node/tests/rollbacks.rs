@@ -77,7 +77,7 @@ fn accepted_loss_delays_no_later_process() {
 #[test]
 fn paused_child_stays_paused_and_waits_after_its_resume() {
     let (mut survivor, child, [older, _]) = witness(&strict());
-    survivor.upgrade("b");
+    survivor.publish_metadata("b");
     survivor.request(Request::Pause(id(&child)));
     survivor.down("b", DownReason::Left);
     survivor.event(membership::Event::Evicted);

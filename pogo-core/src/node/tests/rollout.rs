@@ -78,7 +78,7 @@ fn joined_during(child: &str, phase: ReportPhase) -> TestNode {
     let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.learn_of_remote(spec(child));
     solo.report("b", child, phase);
     solo.event(membership::Event::Synced);
@@ -170,7 +170,7 @@ fn fault_of_a_kind_needs_two_unwell_children() {
         let mut solo = TestNode::joining(&Config::default());
         solo.event(membership::Event::Reset { rolled_back: false });
         solo.join("b");
-        solo.upgrade("b");
+        solo.publish_metadata("b");
 
         // The member `b` keeps one child, and is thus a witness.
         solo.learn_of_remote(spec(&TestNode::child_of("b")));
@@ -261,7 +261,7 @@ fn cordon_and_reasons_of_the_predecessor_dismiss_the_own_verdict() {
 
     let reasons = [xxhash_rust::xxh3::xxh3_64(b"no")].into();
     solo.node.rollout.former_rejections.push((member_id("a").name, reasons));
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     assert_eq!(stage(&mut solo), Passing);
 }
 

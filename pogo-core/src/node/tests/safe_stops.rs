@@ -123,7 +123,7 @@ fn draining_group() -> TestNode {
         solo.ready(child);
     }
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.drain_me();
     solo.agree("b");
     solo.want("b", "x");

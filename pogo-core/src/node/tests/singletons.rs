@@ -69,12 +69,9 @@ fn only_a_switch_changes_the_mode_of_a_live_child() {
 }
 
 #[test]
-fn resolved_mode_matches_the_setting_only_while_an_older_member_is_live() {
+fn resolved_mode_does_not_match_the_setting() {
     let mut solo = TestNode::new();
     solo.start(spec("x").exclusivity(Strict)).unwrap();
-    solo.join("b");
-    assert!(matches!(solo.start(spec("x").exclusivity(Singleton)), Ok(Started::AlreadyPresent(_))));
-    solo.upgrade("b");
     assert!(matches!(
         solo.start(spec("x").exclusivity(Singleton)),
         Err(StartChildError::Conflict { .. })

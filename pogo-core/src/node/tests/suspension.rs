@@ -271,18 +271,13 @@ fn only_resume_starts_a_paused_child() {
 }
 
 #[test]
-fn temporary_child_and_mixed_cluster_refuse_a_pause() {
+fn temporary_child_refuses_a_pause() {
     let mut solo = TestNode::new();
     solo.start(spec("job").restart(Restart::Temporary)).unwrap();
-    solo.running("x");
-    solo.join("b");
-    for (child, remedy) in [("job", "let it finish"), ("x", "upgrade")] {
-        solo.request(Request::Pause(id(child)));
-        let Some((_, Reply::Restarted(Err(error)))) = solo.replies.pop() else {
-            panic!("accepted")
-        };
-        assert!(error.to_string().contains(remedy), "{error}");
-    }
+
+    solo.request(Request::Pause(id("job")));
+    let Some((_, Reply::Restarted(Err(error)))) = solo.replies.pop() else { panic!("accepted") };
+    assert!(error.to_string().contains("let it finish"), "{error}");
 }
 
 /// Rolls the store back to `backup`.
@@ -354,7 +349,7 @@ fn pause_announces_the_state_to_the_owner_without_delaying_a_drain() {
     go_idle(&mut solo, b"1");
     solo.running(&child);
     solo.join("b");
-    solo.upgrade("b");
+    solo.publish_metadata("b");
     solo.request(Request::Pause(id(&child)));
     solo.leaves(&child, b"1");
     assert!(matches!(solo.published(&child), Some(ReportPhase::Released { lineage: Some(_), .. })));

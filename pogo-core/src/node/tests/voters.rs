@@ -28,7 +28,7 @@ fn meet_peers(solo: &mut TestNode, have_waited: bool) {
         arrive(solo, name, Role::Voter, MemberStatus::Active);
     }
     for name in PEERS {
-        solo.upgrade(name);
+        solo.publish_metadata(name);
         agree(solo, name, have_waited);
     }
 }
@@ -149,23 +149,12 @@ fn newcomer_waits_for_an_old_crash_only_if_its_peers_still_do() {
 }
 
 #[test]
-#[cfg(feature = "runtime")]
-fn non_voter_on_gossip_names_an_older_member_that_would_count_it() {
-    let mut solo = requests::without_cas();
-    solo.node.members.get_mut(boot("a")).unwrap().role = Role::NonVoter;
-    solo.join("b");
-    assert_eq!(solo.node.inspect().miscounting_member(), Some(member_id("b").name));
-    solo.upgrade("b");
-    assert_eq!(solo.node.inspect().miscounting_member(), None);
-}
-
-#[test]
 fn failed_non_voter_counts_only_for_children_that_it_can_run() {
     let mut solo = three_voters();
     arrive(&mut solo, "d", Role::NonVoter, MemberStatus::Active);
     arrive(&mut solo, "e", Role::Client, MemberStatus::Active);
     for name in ["c", "d", "e"] {
-        solo.upgrade(name);
+        solo.publish_metadata(name);
         solo.down(name, DownReason::Failed);
     }
 

@@ -5,7 +5,7 @@ use crate::{
     membership::{DownReason, MemberInfo, MemberStatus, Role},
     mutant::is_mutated,
     node::{
-        Event, Feature, Node,
+        Event, Node,
         child::{Child, run},
         cluster::{Member, ViewChange},
         features::rollout,
@@ -91,11 +91,6 @@ impl Node {
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
         let before = cordons(self);
         let kept = self.members.keeps(boot);
-        let had_features = self.members.get(boot).is_some_and(Member::has_known_features);
-        if self.members.get(boot).is_some_and(|member| member.view.is_none()) {
-            // A first view without a metadata record reveals an older release.
-            self.balancer.member_changed();
-        }
 
         let change = self.members.set_view(boot, view);
         self.unblock_quorum_orphans();
@@ -108,11 +103,7 @@ impl Node {
             if cordons(self) != before {
                 self.publisher.view_changed();
             }
-            if had_features {
-                self.try_settle();
-            } else {
-                self.after_member_change(boot, change);
-            }
+            self.try_settle();
         } else {
             self.after_member_change(boot, change);
         }
@@ -176,13 +167,6 @@ impl Node {
             self.delay_filling();
         }
         self.disruptions.barrier.forget(boot);
-
-        if reason == DownReason::Failed
-            && member.has_known_features()
-            && !member.supports(Feature::StateHistory)
-        {
-            self.session.older_member_until = self.now.mono + self.config.retention;
-        }
 
         if reason == DownReason::Left || member.role == Role::Client {
             self.failures.history.clear(&member.info.id.name);

@@ -104,7 +104,7 @@ impl Node {
         let lost: BTreeSet<_> = self.takeover.lost().non_voters(self.now.mono).collect();
 
         self.failures.lost_kinds.retain(|it, _| it != name && lost.contains(it));
-        if lost.contains(name) && member.has_known_features() {
+        if lost.contains(name) && member.has_published() {
             self.failures.lost_kinds.insert(name.clone(), member.to_view(self.boot).kinds);
         }
     }

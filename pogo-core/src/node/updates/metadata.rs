@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 use crate::{
     id::{BootId, Kind},
     node::{
-        AllowList, Feature, Node, cluster::ViewChange, features::entities, wire::MetadataRecord,
+        AllowList, Node,
+        cluster::{FEATURES, ViewChange},
+        features::entities,
+        wire::MetadataRecord,
     },
 };
 
@@ -15,7 +18,7 @@ impl Node {
         let allow_lists = self.config.allow_lists.iter();
         MetadataRecord {
             format: MetadataRecord::FORMAT,
-            features: Feature::ALL.iter().map(ToString::to_string).collect(),
+            features: FEATURES.map(str::to_owned).into(),
             http: self.config.http.clone(),
             pogo: self.config.pogo_version.map(str::to_owned),
             met_minimum: self.met_minimum(),
@@ -87,23 +90,6 @@ impl Node {
         self.after_member_change(boot, change);
         if self.session.is_live() {
             self.track_cluster_quorum();
-        }
-    }
-
-    /// Checks that `lists` can be published, and that every live member would follow them.
-    #[cfg(any(feature = "runtime", test))]
-    pub(crate) fn check_allow_lists(
-        &self,
-        lists: &BTreeMap<Kind, AllowList>,
-    ) -> Result<(), crate::node::AllowListError> {
-        if !AllowList::fit(lists) {
-            return Err(crate::node::AllowListError::TooLong);
-        }
-        match self.members.lacking(Feature::AllowListUpdates).next() {
-            Some(member) if self.changes_allow_lists(lists) => {
-                Err(crate::node::AllowListError::NeedsUpgrade { member: member.clone() })
-            }
-            Some(_) | None => Ok(()),
         }
     }
 

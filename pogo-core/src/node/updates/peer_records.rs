@@ -57,7 +57,11 @@ impl Node {
             OwnedKey::Metadata => {
                 // A rejoining member withdraws the record, but publishes the same one again.
                 if let Some(bytes) = &update.value {
-                    self.on_member_metadata(by, MetadataRecord::read(bytes)?);
+                    let record = MetadataRecord::read(bytes);
+                    if let Some(member) = self.members.get_mut(by) {
+                        member.has_undecodable_record = record.is_err();
+                    }
+                    self.on_member_metadata(by, record?);
                 }
             }
             OwnedKey::Report(id) => {

@@ -6,7 +6,7 @@ use crate::{
     id::{BootId, ChildId},
     membership::Role,
     node::{
-        Feature, Node,
+        Node,
         child::{Child, Local},
         features::entities,
         register::Desired,
@@ -108,11 +108,8 @@ impl Node {
         }
         let Some(next_grace) = self.quorum_grace(next) else { return true };
 
-        // The run's fence keeps its first grace period, and a successor would no longer wait that long. An older member
-        // would take the report of a longer one as proof that a quorum knows it.
-        local.is_active()
-            && next_grace >= grace(local.first_shutdown())
-            && self.members.all_support(Feature::GraceChanges)
+        // The run's fence keeps its first grace period, and a successor would no longer wait that long.
+        local.is_active() && next_grace >= grace(local.first_shutdown())
     }
 
     /// Forgets the grace period once the current version has an instance: its member has waited for all earlier ones.

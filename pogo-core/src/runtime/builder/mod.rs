@@ -2,6 +2,7 @@
 //!
 //! This code runs in the task that calls `start`, and launches the [driver](super::driver).
 
+mod compatibility;
 mod isolation;
 mod jobs;
 mod load;
@@ -25,7 +26,8 @@ use crate::{
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
-    node::{AllowList, Config, Consistency, RestartPolicy, http_text, is_long_enough_a_lease},
+    memory,
+    node::{AllowList, Config, Consistency, RestartPolicy, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     runtime::{
         child::{
@@ -227,6 +229,9 @@ impl<B: Backends> Builder<B> {
 
         if role != Role::Voter {
             non_voters::admit(&member, backend, timeout).await?;
+        }
+        if backend != memory::NAME {
+            compatibility::admit(&member, timeout).await?;
         }
         if let Err(error) = shards::admit(&member.over(), backend).await {
             member.shutdown().await;
@@ -755,15 +760,12 @@ impl<B: Backends> Builder<B> {
         }
 
         let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(AllowList::hides_kind);
-        let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
-        let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
-        let names = kinds.names().filter(|kind| is_offered(kind)).cloned();
-        self.config.metadata.kinds = names.chain(encoded).collect();
+        self.config.metadata.kinds =
+            kinds.names().filter(|kind| is_offered(kind)).cloned().collect();
         self.config.allow_lists = allow_lists;
 
         if let Some(url) = self.config.http.as_ref().filter(|url| !url.is_empty()) {
             check_text("HTTP URL", url, limits::ENDPOINT_BYTES)?;
-            self.config.metadata.kinds.extend(http_text(url).ok());
         }
         Ok(())
     }

@@ -30,11 +30,9 @@ pub(super) async fn admit<B>(
         _ = sleep(timeout) => false,
     };
 
-    let error = match member.inner.facts.miscounting_member.get() {
-        Some(name) => StartError::OlderMember { member: name.clone() },
-        None if has_cluster => return Ok(()),
-        None => StartError::NoCluster { backend, waited: timeout },
-    };
+    if has_cluster {
+        return Ok(());
+    }
     member.shutdown().await;
-    Err(error)
+    Err(StartError::NoCluster { backend, waited: timeout })
 }

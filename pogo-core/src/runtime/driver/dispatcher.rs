@@ -97,7 +97,7 @@ impl Dispatcher {
             Command::WakeEntity(spec, entity, reply) => {
                 return Some(self.submit(activation(spec, entity, inspect), reply));
             }
-            Command::AllowLists(lists, reply) => return check_allow_lists(lists, reply, node),
+            Command::AllowLists(lists, reply) => return check_allow_lists(lists, reply),
             Command::ChecksPassed => return Some(Action::Input(Input::ChecksPassed)),
             Command::Shutdown => return Some(Action::Input(Input::Shutdown)),
             Command::Signal(signal, is_raised) => {
@@ -200,9 +200,8 @@ fn activation(mut spec: Arc<ChildSpec>, entity: EntityMode, node: Inspect<'_>) -
 fn check_allow_lists(
     lists: BTreeMap<Kind, AllowList>,
     reply: oneshot::Sender<Result<(), AllowListError>>,
-    node: &Node,
 ) -> Option<Action> {
-    let result = node.check_allow_lists(&lists);
+    let result = if AllowList::fit(&lists) { Ok(()) } else { Err(AllowListError::TooLong) };
     let input = result.is_ok().then_some(Input::AllowLists(lists));
     // The caller may have stopped waiting.
     drop(reply.send(result));

@@ -37,7 +37,6 @@ use crate::{
     runtime::{
         calls::listener::Listener,
         child::fence::{Fence, Hold},
-        error::StartError,
         messages::{command::Command, notice::Notice, problem::Topic},
         operations::reachability::CallPort,
         primitives::{
@@ -406,20 +405,7 @@ impl Driver {
 
         self.runs.launch();
         self.dispatcher.publish_readiness(self.node.inspect());
-        stopped || self.leave_if_miscounted()
-    }
-
-    /// Shuts a non-voter down as soon as it sees a member that would count it towards a quorum (R17).
-    fn leave_if_miscounted(&mut self) -> bool {
-        let Some(member) = self.node.inspect().miscounting_member() else { return false };
-
-        // The value can be set only once, so the shutdown below does not recurse.
-        if self.dispatcher.facts.miscounting_member.set(member.clone()).is_err() {
-            return false;
-        }
-
-        tracing::error!(target: LOG, "leaving the cluster: {}", StartError::OlderMember { member });
-        self.handle(Input::Shutdown)
+        stopped
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "`RunTable::execute` lists every output")]

@@ -152,7 +152,7 @@ fn new_driver(
     let (notice_sender, notices) = mpsc::unbounded_channel();
 
     // A start in virtual time makes no checks.
-    plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan.config, &session);
+    plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan, &session);
     let initial_children = submit_or_defer_initial(&mut plan, &command_sender);
 
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
@@ -227,10 +227,12 @@ fn submit_or_defer_initial(
     None
 }
 
-/// Returns whether `Builder::start` can still refuse a member that has joined. It checks non-voters, clients and the homes of entities.
-fn may_be_refused(config: &Config, session: &Session) -> bool {
-    config.metadata.role() != Role::Voter
-        || (session.records.rows().is_some() && !config.entities.is_empty())
+/// Returns whether `Builder::start` can still refuse a member that has joined. It checks the releases of other processes,
+/// non-voters, clients and the homes of entities.
+fn may_be_refused(plan: &Plan, session: &Session) -> bool {
+    plan.joiner.membership.name() != memory::NAME
+        || plan.config.metadata.role() != Role::Voter
+        || (session.records.rows().is_some() && !plan.config.entities.is_empty())
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

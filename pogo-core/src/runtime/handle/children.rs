@@ -129,8 +129,8 @@ impl<B> Supervisor<B> {
     /// and termination. Dropping the future may withdraw such a request.
     ///
     /// # Errors
-    /// Returns a [`RequestError`], for example if the child is temporary or a member needs an
-    /// upgrade. Nothing was changed unless it is `Unknown`.
+    /// Returns a [`RequestError`], for example if the child is temporary.
+    /// Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.

@@ -5,10 +5,7 @@
 use std::{
     any::{Any, TypeId},
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64},
     time::{Duration, SystemTime},
 };
 
@@ -17,7 +14,7 @@ use crate::{
     LOG,
     id::{BootId, ChildId},
     membership::Capabilities,
-    node::{Feature, Inspect, grace},
+    node::{Inspect, grace},
     runtime::{
         child::alarm::system_time,
         error::Stopped,
@@ -33,10 +30,6 @@ use crate::{
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct SharedFacts {
     joined: OnceLock<(BootId, Capabilities)>,
-    /// One bit for each feature that no live member lacks.
-    features: AtomicU64,
-    /// The older member because of which this non-voter has left.
-    pub(in crate::runtime) miscounting_member: OnceLock<crate::id::MemberName>,
     has_logged_forks: OnceLock<()>,
     /// The number of holds that this member has requested (R41).
     pub(in crate::runtime) holds: AtomicU64,
@@ -50,8 +43,6 @@ impl SharedFacts {
     pub(in crate::runtime) fn refresh(&self, node: Inspect<'_>) {
         let Some((me, backend)) = node.me().zip(node.capabilities()) else { return };
         self.joined.get_or_init(|| (me.boot, backend.clone()));
-        let common = node.common_features().map(Feature::bit).sum();
-        self.features.store(common, Ordering::Relaxed);
 
         if self.has_logged_forks.get().is_none()
             && let Some(notice) = node.fork_notice()
@@ -77,12 +68,6 @@ impl<B> Supervisor<B> {
     )]
     pub async fn fork_notice(&self) -> Result<Option<String>, Stopped> {
         self.read(move |node| node.fork_notice()).await
-    }
-
-    /// Returns whether no live member is known to lack `feature`. Returns `false` until this member has read the cluster's records.
-    #[doc(hidden)]
-    pub fn all_support(&self, feature: Feature) -> bool {
-        self.inner.facts.features.load(Ordering::Relaxed) & feature.bit() != 0
     }
 
     /// Returns the id of this process, or `None` before its first join.

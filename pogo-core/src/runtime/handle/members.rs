@@ -170,8 +170,8 @@ impl<B> Supervisor<B> {
     /// down. Behind a partition they would not learn of the request, and children would run twice.
     ///
     /// # Errors
-    /// Returns a [`RequestError`], for example if the member is live or unknown, or if another
-    /// member needs an upgrade. Nothing was changed unless it is `Unknown`.
+    /// Returns a [`RequestError`], for example if the member is live or unknown.
+    /// Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.

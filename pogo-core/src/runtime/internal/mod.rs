@@ -136,6 +136,14 @@ pub async fn unreachable_members(
     member.read(reachability::unreachable_members).await
 }
 
+/// Returns the live members whose release cannot form a cluster with this one.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn unsupported_members(member: &Supervisor<()>) -> Result<Vec<MemberName>, Stopped> {
+    member.read(|node| node.unsupported_members().unwrap_or_default()).await
+}
+
 /// Returns a notice for each member whose `failover` has no effect now.
 ///
 /// # Errors

@@ -4,10 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{
-    apply::{self, ApplyError, ApplyOptions, Caller},
-    list_sources::{Source, source},
-};
+use super::apply::{self, ApplyError, ApplyOptions, Caller};
 use crate::{
     LOG,
     invisible::Escaped,
@@ -46,9 +43,6 @@ pub(in crate::runtime) async fn maintain(
         if let Some(agreement) = agreement {
             warn_if_lasting(&declared, &supervisor, &agreement, &mut warn_at).await;
             match progress.next_revision(&agreement) {
-                Some(_) if waits_for_poller(&declared, &supervisor).await => {
-                    delay = SETTLED_INTERVAL;
-                }
                 Some(revision) if apply_list(&declared, &supervisor, revision).await => {
                     progress.applied(revision);
                     backoff.reset();
@@ -63,12 +57,6 @@ pub(in crate::runtime) async fn maintain(
 
         sleep(delay).await;
     }
-}
-
-/// Returns whether the poller of an older member would overwrite the list.
-async fn waits_for_poller(declared: &DeclaredSet, supervisor: &Supervisor<()>) -> bool {
-    let set = declared.name.clone();
-    matches!(supervisor.read(move |node| source(node, &set)).await, Ok(Some(Source::Query(_))))
 }
 
 /// Returns whether the list has been applied in full.

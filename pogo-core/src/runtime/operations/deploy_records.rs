@@ -6,9 +6,8 @@ use bytes::Bytes;
 
 use super::snapshot::SnapshotError;
 use crate::{
-    node::Feature,
     record::{Key, Record, Stamp},
-    runtime::{error::Stopped, handle::supervisor::Supervisor},
+    runtime::handle::supervisor::Supervisor,
 };
 
 fn key(slot: usize) -> Key {
@@ -16,18 +15,6 @@ fn key(slot: usize) -> Key {
 }
 
 impl<B> Supervisor<B> {
-    /// Returns whether no live member would report a deploy record as garbage.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn supports_deploy_records(&self) -> Result<bool, Stopped> {
-        self.read(|node| node.all_support(Feature::DeployRecords)).await
-    }
-
     /// Reads the first `slots` deploy records from the backend.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     apply::{self, ApplyError, ApplyOptions, Caller},
-    list_sources::{Source, source},
+    list_sources::overriding_declarer,
     row_cost::{RowCost, RowType, keep_similar_costs},
 };
 use crate::{
@@ -203,7 +203,7 @@ impl Poller {
 
         // This check follows the query, which may take long. A canary also shows in this way whether its query works.
         let name = set.clone();
-        if let Some(Source::Fixed(declarer)) = member.read(move |node| source(node, &name)).await? {
+        if let Some(declarer) = member.read(move |node| overriding_declarer(node, &name)).await? {
             *applied = None;
             return Err(PollError::FixedList(declarer));
         }

@@ -192,13 +192,11 @@ fn has_alternative_owner(view: &ChildView<'_>) -> bool {
     let candidates = child.pool.into_iter().flat_map(|pool| member.pools.candidates(pool));
     let mut others = candidates
         .map(|(boot, _)| boot)
-        .filter(|boot| *boot != member.boot && !child.is_rejected_by(*boot))
-        .peekable();
+        .filter(|boot| *boot != member.boot && !child.is_rejected_by(*boot));
 
     view.is_owner()
         && child.local().map(|local| local.version) == child.live_spec().map(|(_, version)| version)
-        && others.peek().is_some()
-        && others.all(|boot| member.members.reads_rejections(boot))
+        && others.next().is_some()
 }
 
 /// Makes this member eligible for the child again, if it has rejected the child.

@@ -8,8 +8,8 @@ use super::{
     completion,
     export::{Export, fail_export, store_final, undo_stop},
     fence::{NOT_OWNER, OUTDATED, has_ended_elsewhere, precedes_successor},
-    legacy::alarm_writes::{await_copy, required_copy, update_copy},
     machines::{AfterFailure, Failure, Write, WriteKind},
+    older_data::delete_stale_alarm_copy,
     undo::{clear_store_error, may_undo_stop},
     write::{observe_own, quorum_for, send_over},
 };
@@ -51,9 +51,7 @@ pub(in crate::node::child) fn on_written(
     if write.step.is_acknowledged() {
         return acknowledge(view, Write { may_have_applied: true, ..write }, entry);
     }
-    if write.legacy_recipient.is_none() {
-        observe_own(view, entry);
-    }
+    observe_own(view, entry);
     Some(finish_export(view, &write))
 }
 
@@ -83,10 +81,14 @@ fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<E
         return fail(view, write, OUTDATED);
     }
 
+    if write.alarm.is_some() {
+        delete_stale_alarm_copy(view);
+    }
+
     match write.kind {
         _ if !is_complete => repeat(view, write, view.child.stored().stamp()),
-        WriteKind::Commit(_) => {
-            acknowledge_commit(view, write);
+        WriteKind::Commit(waiters) => {
+            finish_commit(view, &waiters, Outcome::Stored);
             None
         }
         WriteKind::Completion => Some(completion::on_acknowledged(view, history)),
@@ -94,23 +96,7 @@ fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<E
     }
 }
 
-/// Tells a run that its commit is stored.
-pub(super) fn acknowledge_commit(view: &mut ChildView<'_>, write: Write) {
-    if let Some(copy) = required_copy(view, &write) {
-        return await_copy(view, write, copy);
-    }
-    if write.alarm.is_some() {
-        update_copy(view);
-    }
-    if let WriteKind::Commit(waiters) = &write.kind {
-        finish_commit(view, waiters, Outcome::Stored);
-    }
-}
-
-fn finish_export(view: &mut ChildView<'_>, write: &Write) -> Export {
-    if write.alarm.is_some() {
-        update_copy(view);
-    }
+fn finish_export(view: &ChildView<'_>, write: &Write) -> Export {
     // A concurrent handover may have replaced this one.
     let latest = view.child.state_head().map(|_| view.child.unused_state());
     Export::Finished(latest.unwrap_or(Some(write.sequence)))

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::legacy::alarm_copy::AlarmCopy;
+use super::older_data::AlarmCopy;
 use crate::{
     history::Alarm,
     id::{Kind, RunId},
@@ -89,9 +89,9 @@ impl Child {
     /// Returns the stored alarm for a child of this kind.
     pub(super) fn stored_alarm(&self, kind: &Kind) -> Alarm {
         let in_history = self.alarm_in_history(kind);
-        let legacy =
+        let in_copy =
             self.alarm_copy().and_then(|copy| copy.overrule(in_history, kind, self.life()));
-        legacy.or(in_history).unwrap_or_default()
+        in_copy.or(in_history).unwrap_or_default()
     }
 
     /// Returns the alarm, including a change that the local instance is storing.

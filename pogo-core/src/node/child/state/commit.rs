@@ -10,10 +10,7 @@ use super::{
 };
 use crate::{
     id::RunId,
-    node::{
-        Feature, Output, RequestError,
-        child::{ChildView, MemberFacts},
-    },
+    node::{Output, child::ChildView},
     spec::Exclusivity,
 };
 
@@ -78,22 +75,12 @@ pub(in crate::node) fn on_alarm_handled(view: &mut ChildView<'_>, run: RunId, nu
 /// Writes, queues or refuses a commit.
 pub(super) fn submit(view: &mut ChildView<'_>, commit: Commit) {
     let Some(local) = view.child.local_with(commit.waiters.run) else { return };
-    if let Some(error) = invalidity(view.member, &commit) {
+    if let Some(error) = commit.state.as_ref().and_then(|state| view.member.size_error(state)) {
         return respond(view, &commit.waiters, Outcome::Refused(&error));
     }
     if let Some(commit) = local.state.machines_mut().writing.submit(commit) {
         begin_commit(view, commit);
     }
-}
-
-/// Returns why no instance could store `commit`, if there is a reason.
-fn invalidity(member: &MemberFacts<'_>, commit: &Commit) -> Option<String> {
-    commit.state.as_ref().and_then(|state| member.size_error(state)).or_else(|| {
-        // Only setting an alarm needs every member to support alarms. Removing one does not.
-        commit.alarm?.at?;
-        let member = member.members.lacking(Feature::Alarms).min()?.clone();
-        Some(RequestError::NeedsUpgrade { feature: Feature::Alarms, member }.to_string())
-    })
 }
 
 fn begin_commit(view: &mut ChildView<'_>, commit: Commit) {

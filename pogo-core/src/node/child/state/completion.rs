@@ -24,7 +24,6 @@ use crate::{
     membership::Guarantee,
     mutant::is_mutated,
     node::{
-        Feature,
         child::{Child, ChildView, Local},
         register,
         send_queue::ChildWrite,
@@ -52,8 +51,6 @@ fn needs_entry(view: &ChildView<'_>, local: &Local) -> bool {
         && !is_mutated("completion is unconditional")
         && !child.is_temporary()
         && child.live_spec().is_some_and(|(_, version)| version == local.version())
-        // An older member would take the entry for an empty state, and run the child from the beginning.
-        && (view.member.members.all_support(Feature::FencedCompletion) || child.is_completion_unpublished())
 }
 
 /// Writes the entry over the record `stored`, unless the instance has not seen the whole history.

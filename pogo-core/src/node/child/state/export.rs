@@ -8,7 +8,6 @@ use super::{
     fence::{NOT_OWNER, OUTDATED, allows_concurrent_writers},
     forks::{report_unmerged_forks, send_fork, store_fork},
     import::report_unused_announcement,
-    legacy::forks::{address_state, reads_no_forks},
     machines::{Write, WriteKind},
     undo::{
         Oversized, discard_retained_state, may_restart_with_state, may_undo_stop, retain_state,
@@ -174,10 +173,6 @@ fn export_superseded(
     content: Content,
     to: BootId,
 ) -> Export {
-    if reads_no_forks(view, to) {
-        let write = address_state(view, state, content, to);
-        return begin_export(view, write);
-    }
     if let Some(entry) = append_unawaited(view, state, Step::Fork(content)) {
         send_fork(view, &entry, to, Delivery::ADDRESSED);
     }

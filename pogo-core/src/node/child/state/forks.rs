@@ -7,7 +7,7 @@ use crate::{
     history::{Branch, Delivery, Entry, History, Life},
     id::BootId,
     node::{
-        Feature, Output, StateUsage,
+        Output, StateUsage,
         child::{Child, ChildView, Effect, Phase},
         cluster::Session,
         send_queue::ChildWrite,
@@ -228,11 +228,7 @@ fn deliver_fork(view: &mut ChildView<'_>, entry: &Entry, delivery: Delivery) {
         return;
     }
 
-    let reads_forks = |by| {
-        view.member.members.get(by).is_some_and(|member| member.supports(Feature::StateHistory))
-    };
-    let survivor = view.child.reports().find(|seen| seen.is_running() && reads_forks(seen.by));
-    let survivor = survivor.map(|seen| seen.by);
+    let survivor = view.child.reports().find(|seen| seen.is_running()).map(|seen| seen.by);
 
     if let Some((local, state)) = view.child.local_mut().zip(entry.state())
         && let Phase::Running { run, .. } = *local.phase()

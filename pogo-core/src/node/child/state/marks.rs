@@ -11,7 +11,6 @@ use crate::{
     id::{BootId, StateSequence},
     membership::{Expect, Put},
     node::{
-        Feature,
         child::{ChildView, Effect, Local},
         register::{self, Desired},
         send_queue::ChildWrite,
@@ -46,11 +45,6 @@ pub(in crate::node::child) fn mark_complete(
 
 /// Returns the record that marks the child as finished, with the error that ended it.
 fn completion_record(view: &ChildView<'_>, completion: Option<Arc<History>>) -> Option<Record> {
-    // A 0.1.0 member finds the error only in a report that has the record's version.
-    if completion.is_none() && !view.member.members.all_support(Feature::Sets) {
-        return view.child.staged_record(Stage::Done);
-    }
-
     // A run that ends by itself still has its instance.
     let is_interrupted = !view.child.has_instance();
     let failure = view.child.local().and_then(|local| local.extras().failure.as_deref());

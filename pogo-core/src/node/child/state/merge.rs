@@ -3,7 +3,7 @@
 use super::{
     fence::{Fenced, fence_if_outdated},
     forks::{delete_forks_before, retain_fork},
-    legacy::forks::receive_state,
+    older_data::receive_state,
     record_write::{put, put_if_newer},
     stored::StoredState,
     undo::clear_store_error,
@@ -173,7 +173,7 @@ pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) 
     }
 }
 
-/// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
+/// Deletes the stored state if its life has ended.
 pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
     // Until the mark of a completion is stored, a successor needs the entry. Without it, the child would run again.
     if view.child.local().is_some_and(|local| matches!(local.phase(), Phase::Done { until: None }))

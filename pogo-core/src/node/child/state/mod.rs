@@ -26,7 +26,7 @@
 //! | `acknowledge` | Handles the backend's response to a write |
 //! | `reconcile` | Acts on an alarm or completion |
 //!
-//! `legacy` has the code for members and data of older releases.
+//! `older_data` reads the alarms and states that are stored outside the history.
 
 mod acknowledge;
 mod alarm;
@@ -38,10 +38,10 @@ mod fence;
 mod forks;
 mod import;
 mod instance;
-mod legacy;
 mod machines;
 mod marks;
 mod merge;
+mod older_data;
 mod reconcile;
 mod record_write;
 mod stored;
@@ -59,7 +59,6 @@ pub(super) use self::{
     fence::{Fenced, limit_checkpoints},
     import::{consume, inherit, on_read, read},
     instance::InstanceState,
-    legacy::alarm_responses::{on_copy_conflict, on_copy_written},
     marks::{copy_mark, mark_complete, mark_idle, reserve_single_start},
     merge::{delete_if_ended, merge, on_repair_conflict, on_repaired},
     record_write::RecordWrite,
@@ -75,12 +74,9 @@ pub(in crate::node) use self::{
     confirm::{confirm_by_commit, on_confirm, on_stamp_read},
     forks::{FORKED, Forks, on_new_fork},
     import::{STATE_IS_MISSING, await_operator, on_usage},
-    legacy::{
-        alarm_copy::AlarmCopy,
-        alarm_writes::{replace_alarm_copy, sweep_alarm_copy},
-    },
     marks::{announce_loss, end_hold, store_crashes},
     merge::{Received, end_life, on_absent, on_repair_refused},
+    older_data::{AlarmCopy, replace_alarm_copy, sweep_alarm_copy},
     reconcile::reconcile,
     undo::allow_store_attempt,
 };

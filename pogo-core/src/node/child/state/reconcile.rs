@@ -1,8 +1,8 @@
 //! Acts on the alarm or completion in a child's history, whenever the child is reconciled.
 
 use super::{
-    alarm::serve_alarm, completion::revive_if_survived, legacy::alarm_writes::update_copy,
-    marks::wake,
+    alarm::serve_alarm, completion::revive_if_survived, marks::wake,
+    older_data::delete_stale_alarm_copy,
 };
 use crate::{
     history::Entry,
@@ -26,7 +26,7 @@ impl Child {
 pub(in crate::node) fn reconcile(view: &mut ChildView<'_>, may_start: bool) {
     revive_if_survived(view);
     if view.is_owner() && view.member.session.is_live() {
-        update_copy(view);
+        delete_stale_alarm_copy(view);
     }
 
     let needs_instance = serve_alarm(view) || view.child.is_completion_unpublished();

@@ -11,7 +11,6 @@ use crate::{
     history::{Alarm, Author, Content, Draft, Entry, Step},
     membership::{Expect, Put},
     node::{
-        Feature,
         child::{Child, ChildView, Local},
         send_queue::ChildWrite,
         wire::state_key,
@@ -38,11 +37,7 @@ pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Opti
     let entry = append(view, write.state.clone(), write.alarm, step, quorum.is_some(), stored);
     let Some(entry) = entry else { return };
 
-    let record = match write.legacy_recipient {
-        None => entry.to_record(),
-        Some(to) => entry.to_legacy_record(to),
-    };
-    let Some((record, local)) = record.zip(view.child.local_mut()) else { return };
+    let Some((record, local)) = entry.to_record().zip(view.child.local_mut()) else { return };
 
     let expect = if view.member.session.has_compare_and_set() {
         stored.map_or(Expect::Absent, Expect::Exactly)
@@ -96,9 +91,6 @@ fn append(
     found: Option<Stamp>,
 ) -> Option<Entry> {
     let member = view.member;
-    let has_older_member = !member.members.all_support(Feature::StateHistory)
-        || member.session.older_member_until > member.now.mono;
-
     let local = view.child.local()?;
     let life = view.child.life_of(local);
     let kind = local.spec().kind.clone();
@@ -108,7 +100,6 @@ fn append(
     let author = Author {
         boot: member.boot,
         launched: local.state.launched(),
-        has_older_member,
         early_crashes: known.early_crashes(),
     };
     let replica = known.replica_mut();

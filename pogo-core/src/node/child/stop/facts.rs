@@ -4,7 +4,6 @@ use super::gate::VoluntaryStop;
 use crate::{
     id::BootId,
     node::{
-        Feature,
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
         wire::{AWAITS_TURN, REPEATED_FAILURE, Report, ReportPhase, UNCONFIRMED_CLAIM},
@@ -65,10 +64,10 @@ fn storage(member: &MemberFacts<'_>, local: &Local) -> Storage {
 }
 
 fn announcement(view: &ChildView<'_>, stop: &VoluntaryStop) -> Announcement {
-    let MemberFacts { boot, members, disruptions, .. } = *view.member;
+    let MemberFacts { boot, disruptions, .. } = *view.member;
     if stop.stage == Stage::Waiting {
         Announcement::None
-    } else if disruptions.silent_holders(view.id, stop.round, boot, members).next().is_some() {
+    } else if disruptions.silent_holders(view.id, stop.round, boot).next().is_some() {
         Announcement::Sent
     } else {
         Announcement::Seen
@@ -87,7 +86,7 @@ pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> b
         is_needed_by_group: false,
         requests: Requests::Answered,
     };
-    member.members.all_support(Feature::Suspension) && decide(&facts).stage == Stage::Stopping
+    decide(&facts).stage == Stage::Stopping
 }
 
 /// Returns the condition of a child, or `None` if it is not expected to become ready soon.

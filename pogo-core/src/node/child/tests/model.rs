@@ -15,7 +15,7 @@ use crate::{
     membership::{Expect, PutOutcome},
     node::{
         register::{self, Intent},
-        wire::{SharedKey, spec_key, state_key},
+        wire::{spec_key, state_key},
     },
     record::Key,
 };
@@ -192,9 +192,7 @@ impl World {
                 if matches!(purpose, Purpose::Child(_, ChildWrite::Completion)) {
                     self.ledger.ended |= self.members[at].seen;
                 }
-                if !matches!(SharedKey::parse(&put.key), Ok(SharedKey::Alarm(_))) {
-                    self.members[at].send_queue.push((put, purpose));
-                }
+                self.members[at].send_queue.push((put, purpose));
             } else if let Effect::Merge(key, record) = effect {
                 self.merge(at, &key, record);
             } else if let Effect::Output(Output::AlarmStored { refusal: None, .. }) = effect {

@@ -1,11 +1,11 @@
-//! Rejects specs whose placement rules contradict their group or cannot be honoured yet.
+//! Rejects specs whose placement rules contradict their group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Balance, loads::GroupKey};
 use crate::{
     id::ChildId,
-    node::{Feature, StartChildError, StartMode},
+    node::{StartChildError, StartMode},
     spec::{ChildSpec, SpecError},
 };
 
@@ -34,7 +34,6 @@ impl Balance<'_> {
         {
             return GroupConflicts::new();
         }
-        let outdated = self.cluster.members.lacking(Feature::Balancing).next();
         let mut check = Check {
             balance: self,
             requested: specs.iter().map(|spec| &spec.id).collect(),
@@ -43,18 +42,9 @@ impl Balance<'_> {
         };
         let mut conflicts = GroupConflicts::new();
         for spec in specs.iter().filter(|spec| spec.placement.soft.is_some()) {
-            let error = if let Some(member) = outdated {
-                StartChildError::Unsupported {
-                    id: spec.id.clone(),
-                    wanted: "`spread`, `colocate` or `prefer`",
-                    backend: format!("member {member} must be upgraded first"),
-                }
-            } else if let Some(reason) = check.spread(spec).or_else(|| check.colocate(spec)) {
-                SpecError::Placement { reason }.into()
-            } else {
-                continue;
-            };
-            conflicts.insert(spec.id.clone(), error);
+            if let Some(reason) = check.spread(spec).or_else(|| check.colocate(spec)) {
+                conflicts.insert(spec.id.clone(), SpecError::Placement { reason }.into());
+            }
         }
         conflicts
     }

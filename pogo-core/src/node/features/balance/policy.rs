@@ -6,7 +6,6 @@ use super::{Balancer, Cluster, loads::GroupKey};
 use crate::{
     id::{BootId, ChildId},
     node::{
-        Feature,
         child::Child,
         cluster::{Member, Members},
     },
@@ -19,10 +18,6 @@ use crate::{
 pub(super) struct Policy {
     /// The lowest bound that any member has set.
     pub(super) max_load: Option<MaxLoad>,
-    /// Whether a member's release does not support balancing. The hash then places every child.
-    pub(super) is_suspended: bool,
-    /// Whether costs count. That needs a load bound, and no member that [ignores costs](Member::ignores_costs).
-    pub(super) uses_costs: bool,
     /// The weights of the members that may receive children.
     pub(super) weights: BTreeMap<BootId, u16>,
     /// The members that keep their children but receive none. Their load is not shared.
@@ -36,8 +31,6 @@ impl Policy {
 
         Self {
             max_load,
-            uses_costs: max_load.is_some() && !members.iter().any(Member::ignores_costs),
-            is_suspended: !members.all_support(Feature::Balancing),
             weights: candidates.map(|it| (it.info.id.boot, it.info.metadata.weight)).collect(),
             cordoned: members.iter().filter(|it| it.keeps()).map(|it| it.info.id.boot).collect(),
         }
@@ -45,13 +38,8 @@ impl Policy {
 
     /// Returns what a child adds to its member's load.
     pub(super) fn cost(&self, child: &Child) -> u16 {
-        let spec = child.live_spec().filter(|_| self.uses_costs);
+        let spec = child.live_spec().filter(|_| self.max_load.is_some());
         spec.map_or(1, |(spec, _)| cost_in(&spec.labels))
-    }
-
-    /// Returns whether a bound or a soft rule is configured for a child with this spec.
-    pub(super) const fn covers(&self, spec: &ChildSpec) -> bool {
-        self.max_load.is_some() || spec.placement.soft.is_some()
     }
 
     pub(super) fn balances(&self, child: &Child) -> bool {
@@ -60,19 +48,14 @@ impl Policy {
     }
 
     /// Returns whether a child with this spec is balanced whenever it is neither idle nor paused.
-    pub(super) fn applies_to(&self, spec: &ChildSpec) -> bool {
-        !self.is_suspended && self.covers(spec)
+    pub(super) const fn applies_to(&self, spec: &ChildSpec) -> bool {
+        self.max_load.is_some() || spec.placement.soft.is_some()
     }
 }
 
 impl Member {
     pub(super) fn max_load(&self) -> Option<MaxLoad> {
         self.record.as_ref()?.max_load
-    }
-
-    /// Returns whether the member would place children by their number. A client or observer has weight 0, and places none.
-    pub(super) fn ignores_costs(&self) -> bool {
-        self.info.metadata.weight > 0 && self.has_known_features() && !self.supports(Feature::Costs)
     }
 }
 
@@ -82,7 +65,7 @@ impl Balancer {
     }
 
     /// Returns whether a child with this spec is balanced whenever it is neither idle nor paused.
-    pub(in crate::node) fn applies_to(&self, spec: &ChildSpec) -> bool {
+    pub(in crate::node) const fn applies_to(&self, spec: &ChildSpec) -> bool {
         self.policy.applies_to(spec)
     }
 
@@ -123,11 +106,11 @@ impl Balancer {
         }
         loads.mark_all_groups();
         let has_new_member = new.weights.keys().any(|it| !old.weights.contains_key(it));
-        let mut affected = if (old.max_load, old.is_suspended) != (new.max_load, new.is_suspended) {
+        let mut affected = if old.max_load != new.max_load {
             let all =
                 cluster.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
             all.map(|(id, _)| id.clone()).collect()
-        } else if has_new_member || old.uses_costs != new.uses_costs {
+        } else if has_new_member {
             loads.iter().map(|(id, _)| id.clone()).collect()
         } else {
             loads.unheld()

@@ -8,8 +8,8 @@ use super::{
     planner::{Limits, Occasion, Planner},
 };
 use crate::{
-    id::{BootId, ChildId, MemberName},
-    node::{Feature, child::Child},
+    id::{BootId, ChildId},
+    node::child::Child,
     placement::cost_in,
     spec::ChildSpec,
 };
@@ -19,17 +19,8 @@ impl Balance<'_> {
     pub(in crate::node) fn placement_reasons(self, id: &ChildId, child: &Child) -> Vec<String> {
         let policy = self.planner.policy;
         let Some((spec, _)) = child.live_spec() else { return Vec::new() };
-        if !policy.covers(spec) {
+        if !policy.applies_to(spec) {
             return self.cost_reason(spec, None).into_iter().collect();
-        }
-        if policy.is_suspended {
-            let outdated = self.cluster.members.lacking(Feature::Balancing);
-            let names: Vec<_> = outdated.map(MemberName::as_str).collect();
-            return vec![format!(
-                "max_load, spread, colocate and prefer are ignored until these members are \
-                 upgraded: {}",
-                names.join(", ")
-            )];
         }
         let Some(member) = self.loads.location(id) else { return Vec::new() };
         let name = self.display_name(member);
@@ -106,14 +97,6 @@ impl Balance<'_> {
         if policy.max_load.is_none() {
             return Some(format!("cost {cost}: it has no effect, because no member sets max_load"));
         }
-        if !policy.uses_costs {
-            let outdated = self.cluster.members.iter().filter(|member| member.ignores_costs());
-            let names: Vec<_> = outdated.map(|member| member.info.id.name.as_str()).collect();
-            return Some(format!(
-                "cost {cost}: every cost counts as 1 until these members are upgraded: {}",
-                names.join(", ")
-            ));
-        }
 
         let limits = Limits::new(policy, self.loads, 0);
         let fits_nowhere =
@@ -131,7 +114,7 @@ impl Balance<'_> {
     /// Returns the load of a member, if a load bound is in effect.
     pub(in crate::node) fn bounded_load(self, member: BootId) -> Option<usize> {
         let policy = self.planner.policy;
-        (policy.max_load.is_some() && !policy.is_suspended).then(|| self.loads.costs().on(member))
+        policy.max_load.is_some().then(|| self.loads.costs().on(member))
     }
 
     /// Returns where a member's balanced children would go if it were drained.

@@ -5,11 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{
-    id::BootId,
-    node::{Feature, Node},
-    time::Timestamp,
-};
+use crate::{id::BootId, node::Node, time::Timestamp};
 
 /// The time that the children of other members get to notice a common outage.
 const NOTICE_TIME: Duration = Duration::from_secs(2);
@@ -85,10 +81,7 @@ fn forget_received_echoes(node: &mut Node) {
     node.rollout.awaited_echoes = awaited;
 }
 
-/// An older release cannot echo, so its reports count as current. A member that is gone has none.
+/// A member that is gone has no reports that could be outdated.
 fn has_answered(node: &Node, witness: BootId, round: u64) -> bool {
-    let can_echo =
-        node.members.get(witness).is_some_and(|member| member.supports(Feature::SafeStops));
-
-    !can_echo || node.disruptions.barrier.has_echoed(witness, round)
+    !node.members.is_live(witness) || node.disruptions.barrier.has_echoed(witness, round)
 }

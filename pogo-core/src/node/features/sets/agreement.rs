@@ -28,7 +28,7 @@ impl Stored<'_> {
     ) -> Option<Agreement> {
         let mut dissenters = Vec::new();
         for member in self.members.iter().filter(|it| it.info.id.boot != me) {
-            if !member.has_known_features() {
+            if !member.has_published() {
                 return None;
             }
             let theirs = member.record.as_ref().and_then(|it| it.lists.get(set));

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     id::{BootId, MemberName, SetName},
-    node::{Feature, ListId, cluster::Member},
+    node::{ListId, cluster::Member},
     time::Timestamp,
 };
 
@@ -62,12 +62,8 @@ impl Stored<'_> {
     /// Returns the live members that may apply another list than `list` to the set, sorted by name.
     fn dissenters(self, set: &SetName, list: ListId) -> Vec<MemberName> {
         let dissents = |member: &&Member| {
-            // An older release does not publish whether it is a caller.
-            let Some(record) =
-                member.record.as_ref().filter(|_| member.supports(Feature::ListAmendments))
-            else {
-                return true;
-            };
+            // A member may be a caller until its record shows otherwise.
+            let Some(record) = &member.record else { return true };
             record.applies.contains(&set_hash(set)) && record.proposals.get(set) != Some(&list)
         };
         let mut names: Vec<_> =

@@ -20,7 +20,7 @@ pub(crate) use crate::node::wire::manifest::Manifest;
 use crate::{
     id::{ChildId, SetName},
     node::{
-        Feature, StartChildError,
+        StartChildError,
         child::Child,
         cluster::Members,
         register::Desired,
@@ -108,11 +108,7 @@ impl<'a> Stored<'a> {
         let needs_declaration = if list.set.is_some() {
             set.is_none()
         } else {
-            // A 0.1.0 member would restart a running job whose record is written again.
-            declaration.is_none()
-                && (is_finished
-                    || (spec.restart != Restart::Permanent
-                        && self.members.all_support(Feature::Sets)))
+            declaration.is_none() && (is_finished || spec.restart != Restart::Permanent)
         };
         Ok(if needs_declaration { Action::Adopt } else { Action::Keep })
     }

@@ -213,7 +213,7 @@ fn next_alarm(
     let both = || current.into_iter().chain(chosen);
     let at = if is_entity {
         both().filter_map(|it| it.at).chain([now]).min()
-    } else if chosen == current {
+    } else if chosen.is_none() || chosen == current {
         return current;
     } else {
         chosen?.at

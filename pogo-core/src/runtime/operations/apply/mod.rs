@@ -100,7 +100,7 @@ pub enum ApplyError {
     /// Some changes failed, and the others were applied. If a spec failed, nothing was pruned.
     #[error("{}", describe_failures(.0))]
     Incomplete(Box<ApplyReport>),
-    /// A member needs an upgrade before sets can be used. Nothing was changed.
+    /// A request to the cluster has failed.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// A backend request failed. The list may be applied in part.

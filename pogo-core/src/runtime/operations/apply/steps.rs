@@ -8,8 +8,7 @@ use super::{ApplyError, ApplyOptions, ApplyReport, Caller, amendment::yield_if_f
 use crate::{
     id::{ChildId, SetName},
     node::{
-        Declaration, Feature, ListId, ListRequest, Reply, Request, RequestError, Started,
-        Terminated,
+        Declaration, ListId, ListRequest, Reply, Request, RequestError, Started, Terminated,
         features::sets::{
             Action, Manifest,
             amendment::Verdict,
@@ -113,12 +112,6 @@ impl Apply<'_> {
             for specs in specs.chunks(READ_SIZE) {
                 self.refresh(specs.iter().map(|spec| spec_key(&spec.id)).collect()).await?;
             }
-        }
-
-        if self.list.set.is_some()
-            && let Some(member) = member.read(|node| node.member_without_sets()).await?
-        {
-            return Err(RequestError::NeedsUpgrade { feature: Feature::Sets, member }.into());
         }
 
         let list = Arc::clone(&self.list);

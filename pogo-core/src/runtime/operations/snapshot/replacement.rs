@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::state::{
-    ATTEMPTS, ChildStateError, check_members, put_in_order, read_states, refused, shard_once_synced,
+    ATTEMPTS, ChildStateError, put_in_order, read_states, refused, shard_once_synced,
 };
 use crate::{
     id::{ChildId, Kind},
@@ -170,7 +170,6 @@ pub(super) async fn check_replacement(
     id: &ChildId,
     source: &Source,
 ) -> Result<(), ChildStateError> {
-    check_members(member, id).await?;
     let found = read_states(member, id, None).await?;
     let subject = await_subject(member, id, |_| None).await?;
     plan_replacement(member, id, &found, &subject, source).map(drop)

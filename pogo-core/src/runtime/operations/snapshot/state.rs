@@ -6,10 +6,7 @@ use super::{SnapshotError, replacement::replace_state};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, MembershipRequest, Put},
-    node::{
-        Feature,
-        features::snapshot::{ChildState, FoundStates, Source, StateChoice},
-    },
+    node::features::snapshot::{ChildState, FoundStates, Source, StateChoice},
     runtime::{
         calls::homes::ShardRoute,
         error::Stopped,
@@ -136,7 +133,6 @@ impl<B> Supervisor<B> {
             StateChoice::Empty => FoundStates::start_empty,
         };
 
-        check_members(member, id).await?;
         for _ in 0..ATTEMPTS {
             let found = read_states(member, id, None).await?;
             let puts =
@@ -158,22 +154,6 @@ pub(super) async fn shard_once_synced(
         member.retrying(|| member.check_synced()).await?;
     }
     Ok(member.homes().shard_of(id))
-}
-
-/// Checks that every live member respects an operator's choice.
-pub(super) async fn check_members(member: &Access, id: &ChildId) -> Result<(), ChildStateError> {
-    let members = member.handle().members().await?;
-    let Some(old) = members.iter().find(|peer| !peer.supports(Feature::StateHistory)) else {
-        return Ok(());
-    };
-
-    let name = &old.id.name;
-    Err(refused(
-        id,
-        format!(
-            "the member {name} is still joining, or runs 0.2.0 or earlier and must be upgraded"
-        ),
-    ))
 }
 
 /// Writes one record at a time, so that no state is overwritten or deleted before it is stored elsewhere. Returns `false`

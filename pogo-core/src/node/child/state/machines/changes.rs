@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     history::{Alarm, Content, Step},
-    id::{BootId, RunId, StateSequence},
+    id::{RunId, StateSequence},
     time::Timestamp,
 };
 
@@ -70,8 +70,6 @@ pub(in crate::node::child) struct Write {
     pub(in crate::node::child) may_have_applied: bool,
     /// Whether a checkpoint counts when two histories are ranked.
     pub(in crate::node::child) is_ranked: bool,
-    /// The member of an older release that should merge the state. It reads no fork records.
-    pub(in crate::node::child) legacy_recipient: Option<BootId>,
 }
 
 /// What waits for a write.
@@ -100,7 +98,6 @@ impl Write {
             sequence: StateSequence::new(0),
             may_have_applied: false,
             is_ranked: true,
-            legacy_recipient: None,
         }
     }
 

@@ -39,8 +39,6 @@ enum Phase {
     Idle,
     /// The backend has not stored the entry.
     InFlight(Write),
-    /// The entry is stored. The write waits only for the copy of its alarm that has this stamp.
-    AwaitsCopy(Write, Stamp),
 }
 
 /// A failed attempt that could be retried.
@@ -87,7 +85,7 @@ impl Writing {
     pub(in crate::node::child) const fn write(&self) -> Option<&Write> {
         match &self.phase {
             Phase::Idle => None,
-            Phase::InFlight(write) | Phase::AwaitsCopy(write, _) => Some(write),
+            Phase::InFlight(write) => Some(write),
         }
     }
 
@@ -200,7 +198,7 @@ impl Writing {
     fn take_write(&mut self) -> Option<Write> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Idle => None,
-            Phase::InFlight(write) | Phase::AwaitsCopy(write, _) => Some(write),
+            Phase::InFlight(write) => Some(write),
         }
     }
 
@@ -238,17 +236,6 @@ impl Writing {
         self.writer.acknowledge(entry)
     }
 
-    /// Delays the response to a stored `write` until the copy of its alarm is stored too.
-    pub(in crate::node::child) fn await_copy(&mut self, write: Write, copy: Stamp) {
-        self.phase = Phase::AwaitsCopy(write, copy);
-    }
-
-    /// Removes the write that waits for `copy`, if there is one.
-    pub(in crate::node::child) fn finish_copy(&mut self, copy: Stamp) -> Option<Write> {
-        let is_awaited = matches!(self.phase, Phase::AwaitsCopy(_, awaited) if awaited == copy);
-        if is_awaited { self.take_write() } else { None }
-    }
-
     /// Drops the write in flight and the queued commit.
     pub(in crate::node::child) fn cancel(&mut self) {
         self.phase = Phase::Idle;
@@ -261,11 +248,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{super::Waiters, *};
-    use crate::{
-        history::Content,
-        id::{BootId, RunId},
-        record::{Stage, Version},
-    };
+    use crate::{history::Content, id::RunId};
 
     const SEQUENCE: StateSequence = StateSequence::new(7);
 
@@ -291,10 +274,6 @@ mod tests {
     fn failure_at(seconds: u64) -> Failure {
         let now = at(seconds);
         Failure { sequence: SEQUENCE, may_have_applied: false, commits_wait: true, now }
-    }
-
-    fn stamp(hlc: u64) -> Stamp {
-        Stamp { version: Version::of(hlc, BootId::from_random(1), None), stage: Stage::Live }
     }
 
     #[test]
@@ -355,16 +334,6 @@ mod tests {
 
         let mut writing = exporting(WriteKind::Flush { give_up_at: at(1) });
         assert!(matches!(writing.on_failure(failure_at(1)), AfterFailure::GiveUp));
-        assert!(writing.is_idle());
-    }
-
-    #[test]
-    fn write_that_awaits_its_copy_still_blocks_commits() {
-        let mut writing = Writing::new();
-        writing.await_copy(commit(1).into_write(), stamp(2));
-        assert!(writing.submit(commit(2)).is_none());
-        assert!(writing.finish_copy(stamp(1)).is_none());
-        assert!(writing.finish_copy(stamp(2)).is_some());
         assert!(writing.is_idle());
     }
 }
