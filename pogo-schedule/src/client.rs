@@ -192,13 +192,10 @@ async fn lookup<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<ChildInfo
     supervisor.lookup(id).await?.ok_or_else(|| JobError::NotFound(id.clone()))
 }
 
-/// Returns whether the child publishes the status of a schedule. In 0.1.0, it has no `schedule`.
+/// Returns whether the child publishes the status of a schedule.
 fn is_scheduled(child: &ChildInfo) -> bool {
-    let status = child.finding.as_ref().and_then(|it| it.decode::<Value>().ok());
-    status.is_some_and(|it| {
-        it.get("next").is_some()
-            && (it.get("schedule").is_some() || child.kind.as_str() == "command")
-    })
+    let status = child.finding.as_ref().and_then(|status| status.decode::<Value>().ok());
+    status.is_some_and(|status| status.get("next").is_some() && status.get("schedule").is_some())
 }
 
 /// Reads the child's stored state. Returns `None` unless it is the state of a schedule.

@@ -1,4 +1,4 @@
-//! The trial of a process, and the judgement of older members (R31).
+//! The trial of a process (R31).
 
 use super::*;
 use crate::{
@@ -11,17 +11,17 @@ use crate::{
 
 const LATER: u64 = u64::MAX;
 
-/// Adds the member `b` of release 0.6.0, which rejects the child `x`.
-fn add_rejecting(solo: &mut TestNode, joined_at: u64, reason: &str) {
+/// Adds the member `b`, which rejects the child `x` and publishes this verdict.
+fn add_rejecting(solo: &mut TestNode, trial: TrialRecord) {
     solo.join("b");
-    let record = wire::MetadataRecord {
-        joined_at: Some(joined_at),
-        former_rejections: Vec::new(),
-        trial: None,
-        ..solo.node.own_metadata()
-    };
+    let record = wire::MetadataRecord { trial: Some(trial), ..solo.node.own_metadata() };
     solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&record).unwrap()));
-    solo.owned("b", &OwnedKey::Rejection(id("x")), Some(to_packed(&reason).unwrap()));
+    solo.owned("b", &OwnedKey::Rejection(id("x")), Some(to_packed(&"no directory").unwrap()));
+}
+
+fn failing(has_earlier_witness: bool) -> TrialRecord {
+    let fault = wire::Fault { description: "it cannot run x".to_owned(), has_earlier_witness };
+    TrialRecord { stage: Failing, fault: Some(fault), ..TrialRecord::default() }
 }
 
 fn halts(solo: &TestNode) -> bool {
@@ -84,53 +84,6 @@ fn joined_during(child: &str, phase: ReportPhase) -> TestNode {
     solo.event(membership::Event::Synced);
     solo.agree("b");
     solo
-}
-
-#[test]
-fn later_member_halts_the_update_across_restarts_while_the_child_runs_elsewhere() {
-    let mut solo = TestNode::new();
-    solo.running("x");
-    add_rejecting(&mut solo, LATER, "missing field");
-    solo.down("b", DownReason::Failed);
-    assert!(!halts(&solo));
-    add_rejecting(&mut solo, LATER, "missing field");
-    assert!(solo.node.inspect().rollout_problems()[0].reason.contains("x: missing field"));
-    solo.exit("x", ExitReason::Failed("a bad spec".to_owned()));
-    assert!(!halts(&solo));
-}
-
-#[test]
-fn earlier_member_does_not_halt_its_own_repair() {
-    let mut solo = TestNode::new();
-    solo.node.rollout.joined_at = Some(LATER);
-    solo.node.refresh_metadata();
-    solo.running("x");
-    add_rejecting(&mut solo, LATER - 1, "missing field");
-    assert!(!halts(&solo));
-}
-
-#[test]
-fn member_that_could_never_run_the_child_can_restart() {
-    let mut solo = TestNode::new();
-    solo.running("x");
-    add_rejecting(&mut solo, 2, "no directory");
-    assert!(!halts(&solo));
-    for (reason, is_new) in
-        [("no directory", false), ("no directory", false), ("missing field", true)]
-    {
-        solo.down("b", DownReason::Left);
-        add_rejecting(&mut solo, LATER, reason);
-        assert_eq!(halts(&solo), is_new);
-    }
-}
-
-#[test]
-fn cordon_dismisses_the_member() {
-    let mut solo = TestNode::new();
-    solo.running("x");
-    add_rejecting(&mut solo, LATER, "no directory");
-    solo.owned("b", &OwnedKey::View, solo.node.members.view(1).pack().ok());
-    assert!(!halts(&solo));
 }
 
 #[test]
@@ -282,4 +235,30 @@ fn incompatible_child_halts_the_update_but_a_proven_member_stays_ready() {
 fn failing_child_is_not_part_of_the_baseline() {
     let solo = joined_during("x", ReportPhase::Backoff { last: "no".to_owned() });
     assert_eq!(solo.node.inspect().trial_stage(), Proven);
+}
+
+#[test]
+fn fault_halts_the_update_only_with_an_earlier_witness_and_until_a_cordon() {
+    for has_earlier_witness in [false, true] {
+        let mut solo = TestNode::new();
+        solo.running("x");
+        add_rejecting(&mut solo, failing(has_earlier_witness));
+        assert_eq!(halts(&solo), has_earlier_witness);
+
+        solo.owned("b", &OwnedKey::View, solo.node.members.view(1).pack().ok());
+        assert!(!halts(&solo));
+    }
+}
+
+#[test]
+fn rejections_of_a_departed_member_are_remembered_unless_it_was_failing() {
+    let proven = TrialRecord { stage: Proven, ..TrialRecord::default() };
+    for (trial, remembered) in [(proven, 1), (failing(true), 0)] {
+        let mut solo = TestNode::new();
+        solo.running("x");
+        add_rejecting(&mut solo, trial);
+
+        solo.down("b", DownReason::Left);
+        assert_eq!(solo.node.own_metadata().former_rejections.len(), remembered);
+    }
 }

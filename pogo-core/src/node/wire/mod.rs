@@ -221,12 +221,12 @@ pub(super) struct Report {
     pub(super) failures: u32,
     pub(super) token: Option<FencingToken>,
     pub(super) endpoint: Option<String>,
-    /// Optional fields, encoded after the rest. Early 0.1.0 ignores them.
+    /// Optional fields, encoded after the rest.
     #[serde(skip)]
     pub(super) more: Option<Box<More>>,
 }
 
-/// Report fields added in 0.1.0. Future fields need a further struct appended after this one.
+/// The optional fields of a report. Future fields need a further struct appended after this one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct More {
     /// The application-defined status.
@@ -234,8 +234,8 @@ pub(super) struct More {
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
-    /// The voluntary stop that has not begun (R30). Encoded after `unhealthy`, and only if present. The byte after `failure` tells
-    /// 0.2.0 whether the move waits.
+    /// The voluntary stop that has not begun (R30). Encoded after `unhealthy`, and only if present. The byte after `failure` repeats
+    /// whether the wait is open-ended. Readers skip it.
     #[serde(skip)]
     pub(super) stop: PendingStop,
     /// The member to which a balanced child should move (R21). Encoded after that byte.
@@ -307,13 +307,10 @@ impl Report {
         if !rest.is_empty() {
             let (more, rest) = postcard::take_from_bytes::<More>(rest)
                 .map_err(|e| RecordError::Bytes(e.to_string()))?;
-            let ((waits, offer), rest): ((bool, _), _) =
+            let ((_is_open_ended, offer), rest): ((bool, _), _) =
                 postcard::take_from_bytes(rest).unwrap_or_default();
             let (unhealthy, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            // A move from a member of 0.2.0 waits only for a busy guard.
-            let legacy =
-                PendingStop { is_announced: false, delay: waits.then_some(StopDelay::Busy) };
-            let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or((legacy, &[]));
+            let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (are_failures_inherited, rest) =
                 postcard::take_from_bytes(rest).unwrap_or_default();
             let successive_failures = postcard::from_bytes(rest).unwrap_or_default();

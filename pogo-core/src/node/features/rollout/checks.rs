@@ -36,7 +36,7 @@ impl Inspect<'_> {
         let mut problems = Vec::new();
 
         for member in node.members.iter() {
-            problems.extend(fault_problem(node, member));
+            problems.extend(fault_problem(member));
             problems.extend(list_problems(node, member));
         }
 
@@ -45,9 +45,9 @@ impl Inspect<'_> {
     }
 }
 
-fn fault_problem(node: &Node, member: &Member) -> Option<RolloutProblem> {
+fn fault_problem(member: &Member) -> Option<RolloutProblem> {
     let is_dismissed = member.keeps() && !member.failures.probation;
-    let fault = fault_of(node, member).filter(|_| !is_dismissed)?;
+    let fault = fault_of(member).filter(|_| !is_dismissed)?;
 
     Some(RolloutProblem {
         member: member.info.id.name.clone(),

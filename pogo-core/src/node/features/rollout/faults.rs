@@ -312,7 +312,7 @@ impl<'a> Observer<'a> {
     }
 }
 
-pub(super) fn describe_rejections(count: usize, first: &ChildId, reason: &str) -> String {
+fn describe_rejections(count: usize, first: &ChildId, reason: &str) -> String {
     format!(
         "it cannot run {count} of the children that other members run, such as {first}: {reason:.REASON_CHARS$}"
     )

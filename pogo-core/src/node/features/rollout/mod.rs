@@ -222,12 +222,12 @@ fn review_interval(node: &Node) -> Duration {
     REVIEW_DELAY + REVIEW_DELAY_PER_CHILD * u32::try_from(node.children.len()).unwrap_or(u32::MAX)
 }
 
-/// Returns `None` for a release before 0.6.0, which thus counts as having joined first.
+/// Returns `None` until the member's record has arrived.
 fn joined_at(member: &Member) -> Option<u64> {
     member.record.as_ref()?.joined_at
 }
 
-/// Returns `None` for a release up to 0.6.0.
+/// Returns `None` until the member's record has arrived.
 fn verdict_of(member: &Member) -> Option<&TrialRecord> {
     member.record.as_ref()?.trial.as_ref()
 }

@@ -6,13 +6,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     condition::{Condition, holder_in},
-    faults::describe_rejections,
-    joined_at,
     only_child::is_tentative,
-    predates, stage_of, verdict_of,
+    stage_of, verdict_of,
 };
 use crate::{
-    id::{BootId, ChildId},
+    id::BootId,
     node::{
         Node,
         cluster::{Member, Members},
@@ -42,26 +40,19 @@ impl KnownReasons {
     }
 }
 
-/// A member's rejection of a child that runs well on another member.
-struct Rejection<'a> {
-    id: &'a ChildId,
-    reason: &'a str,
-    holder: &'a Member,
-}
-
 pub(in crate::node) fn before_departure(node: &mut Node, boot: BootId) {
     let Some(member) = node.members.get(boot) else { return };
 
     // A restart must not clear a broken release.
     let has_passed =
         matches!(stage_of(member), None | Some(TrialStage::Passing | TrialStage::Proven));
-    if !has_passed || fault_of(node, member).is_some() {
+    if !has_passed || fault_of(member).is_some() {
         return;
     }
 
     let name = member.info.id.name.clone();
     let reasons: BTreeSet<_> =
-        rejections(node, member).map(|it| xxh3_64(it.reason.as_bytes())).collect();
+        rejection_reasons(node, member).map(|reason| xxh3_64(reason.as_bytes())).collect();
     let former = &mut node.rollout.former_rejections;
     if reasons.is_empty() && former.iter().all(|(it, _)| *it != name) {
         return;
@@ -77,34 +68,20 @@ pub(in crate::node) fn before_departure(node: &mut Node, boot: BootId) {
     node.refresh_metadata();
 }
 
-/// Returns the fault that a member publishes. Releases up to 0.6.0 publish none, and are judged by their new rejections.
-pub(super) fn fault_of(node: &Node, member: &Member) -> Option<Fault> {
-    if let Some(verdict) = verdict_of(member) {
-        return verdict.fault.clone();
-    }
-
-    let known_reasons = KnownReasons::of(&node.members, member);
-    let mut new_rejections = rejections(node, member).filter(|it| {
-        joined_at(it.holder) < joined_at(member)
-            && node.children.get(it.id).is_some_and(|child| predates(child, joined_at(member)))
-            && !known_reasons.contains(it.reason)
-    });
-
-    let first = new_rejections.next()?;
-    let description = describe_rejections(1 + new_rejections.count(), first.id, first.reason);
-    Some(Fault { description, has_earlier_witness: true })
+/// Returns the fault that a member publishes.
+pub(super) fn fault_of(member: &Member) -> Option<&Fault> {
+    verdict_of(member)?.fault.as_ref()
 }
 
-/// Iterates over the rejections that are evidence against a member.
-fn rejections<'a>(node: &'a Node, member: &'a Member) -> impl Iterator<Item = Rejection<'a>> {
+/// Iterates over the reasons for which a member rejects children that run well on another member.
+fn rejection_reasons<'a>(node: &'a Node, member: &'a Member) -> impl Iterator<Item = &'a str> {
     member.rejected.iter().filter_map(move |id| {
         let child = node.children.get(id)?;
         let (spec, _) = child.live_spec()?;
         let reason = child
             .rejection_by(member.info.id.boot)
             .filter(|reason| !is_tentative(reason) && member.mismatch(spec).is_none())?;
-        let holder = node.members.get(holder_in(Condition::Well, child, node.boot)?)?;
 
-        Some(Rejection { id, reason, holder })
+        node.members.is_live(holder_in(Condition::Well, child, node.boot)?).then_some(reason)
     })
 }

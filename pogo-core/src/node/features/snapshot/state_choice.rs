@@ -113,8 +113,10 @@ impl Inspect<'_> {
         let child = self.node().children.get(id)?;
         let kind = child.live_spec()?.0.kind.clone();
         let is_lost = child.stored().replica().is_some_and(|it| it.is_lost(child.life(), &kind))
-            // Older releases report only the beginning of this text.
-            || self.child(id).and_then(|it| it.waits_for).is_some_and(|it| STATE_IS_MISSING.starts_with(&it));
+            || self
+                .child(id)
+                .and_then(|it| it.waits_for)
+                .is_some_and(|reason| reason == STATE_IS_MISSING);
         Some(StateQuery {
             id: id.clone(),
             kind,
