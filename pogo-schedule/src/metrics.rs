@@ -17,7 +17,7 @@ pub(crate) fn record(meter: &ScheduleMeter, run: &RunRecord, planned_start: Syst
     }
 }
 
-/// Returns the series that count `run`. Existing queries rely on `failed` and `skipped` to include their special cases.
+/// Returns the series that count `run`. `failed` includes the runs that timed out.
 fn labels(run: &RunRecord) -> &'static [OutcomeLabel] {
     match run.outcome {
         Outcome::Running => &[],
@@ -26,7 +26,7 @@ fn labels(run: &RunRecord) -> &'static [OutcomeLabel] {
         Outcome::Failed => &[OutcomeLabel::Failed],
         Outcome::TimedOut => &[OutcomeLabel::Failed, OutcomeLabel::TimedOut],
         Outcome::Interrupted => &[OutcomeLabel::Interrupted],
-        Outcome::Skipped if is_missed(run) => &[OutcomeLabel::Skipped, OutcomeLabel::Missed],
+        Outcome::Skipped if is_missed(run) => &[OutcomeLabel::Missed],
         Outcome::Skipped => &[OutcomeLabel::Skipped],
     }
 }

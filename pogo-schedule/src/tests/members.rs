@@ -206,7 +206,7 @@ async fn member_exports_the_runs_of_a_cron_function_and_the_missed_ones() {
     let after = member.metrics().await.unwrap().to_string();
     for line in [
         "pogo_schedule_runs_total{outcome=\"ok\"} 1",
-        "pogo_schedule_runs_total{outcome=\"skipped\"} 2",
+        "pogo_schedule_runs_total{outcome=\"skipped\"} 0",
         "pogo_schedule_runs_total{outcome=\"missed\"} 2",
         "pogo_schedule_delay_seconds_sum 60",
     ] {

@@ -18,7 +18,7 @@ pub enum OutcomeLabel {
     Ok,
     /// The run failed or timed out.
     Failed,
-    /// The run did not start, for any reason.
+    /// The run did not start, and was not missed.
     Skipped,
     /// The run exceeded its time limit.
     TimedOut,
@@ -26,7 +26,7 @@ pub enum OutcomeLabel {
     Interrupted,
     /// The run had to wait.
     Delayed,
-    /// The run was skipped because it could not start in time.
+    /// The run could not start in time.
     Missed,
 }
 
