@@ -94,6 +94,7 @@ mod json;
 mod keys;
 mod kind;
 mod meter;
+mod older_data;
 mod outbox;
 mod outgoing;
 pub mod pending;

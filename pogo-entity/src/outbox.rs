@@ -22,7 +22,7 @@ const ROUTE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 56;
 const SINCE_BYTES: usize = 24;
 pub(crate) const MARK_BYTES: usize = 20;
-/// The name of the effect as which a parked result is stored. Release 0.5.0 keeps an unknown effect, and never runs it.
+/// The name of the effect as which a parked result is stored. No kind has such an effect.
 const PARKED: &str = "(parked result)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,13 +54,13 @@ pub(crate) struct Item {
     pub(crate) args: Raw,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) then: Option<ResultHandler>,
-    /// When a handler started this effect. Release 0.5.0 drops this field.
+    /// When a handler started this effect. A stored checkpoint may lack this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<Time>,
-    /// Whether an operator has cancelled this message. Release 0.5.0 drops this field.
+    /// Whether an operator has cancelled this message.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_cancelled: bool,
-    /// The span that has added this item. Release 0.7.0 drops this field.
+    /// The span that has added this item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) trace: Option<StoredTrace>,
 }
@@ -151,7 +151,7 @@ impl Outbox {
         self.0.retain(|it| it.channel.id() != id);
     }
 
-    /// Marks a message. It keeps its arguments, because a receiver of release 0.5.0 still applies it.
+    /// Marks a message. Only its receiver decides whether the cancellation is in time.
     pub(crate) fn cancel(&mut self, id: UniqueId, position: u64) {
         let route = self.0.iter_mut().find(|it| it.channel.id() == id);
         if let Some(item) = route.and_then(|it| it.channel.item_mut(position)) {
@@ -159,17 +159,10 @@ impl Outbox {
         }
     }
 
-    /// Returns a copy in which every effect has a start time, or `None` if none lacks that. Missing times become `now`.
-    pub(crate) fn with_start_times(&self, now: Time) -> Option<Self> {
-        let mut copy = self.clone();
-        let effects = copy.0.iter_mut().filter(|it| it.to.runs_effect());
-        let items = effects.filter_map(|it| it.channel.item_mut(0));
-        let mut has_changed = false;
-        for item in items.filter(|it| it.since.is_none()) {
-            item.since = Some(now);
-            has_changed = true;
-        }
-        has_changed.then_some(copy)
+    /// Iterates over the effects that are next in their channel.
+    pub(crate) fn effects_mut(&mut self) -> impl Iterator<Item = &mut Item> {
+        let routes = self.0.iter_mut().filter(|route| route.to.runs_effect());
+        routes.filter_map(|route| route.channel.item_mut(0))
     }
 
     /// Returns an upper bound on the stored size, without the traces.

@@ -21,7 +21,7 @@ use crate::{
 /// The start of every checkpoint that an entity has written.
 pub(crate) const PREFIX: &str = r#"{"entity_format":"#;
 const FORMAT: u32 = 1;
-/// The format while the outbox or the inbox is in use. Release 0.4.0 refuses it, and would otherwise drop both.
+/// The format while the outbox or the inbox is in use. A reader that knows neither refuses it.
 pub(crate) const FORMAT_WITH_MESSAGES: u32 = 2;
 /// An entity with an outbox does not go idle. If it stops anyway, as after a failed start, an alarm wakes it this much later.
 const OUTBOX_WAKE: Duration = Duration::from_secs(60);

@@ -25,7 +25,7 @@ pub(crate) const VALUE_BYTES: usize = limits::CALL_BYTES - 4 * 1024;
 
 /// A request to an entity, such as `{"name": "deposit", "args": 5, "key": "order-17"}`.
 ///
-/// It has one of `name`, `ticketed` and `relayed`. Release 0.4.0 requires `name`, and so refuses what it would misread.
+/// It has one of `name`, `ticketed` and `relayed`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[doc(hidden)]
@@ -36,14 +36,14 @@ pub struct Request {
     ticketed: Option<(Cow<'static, str>, Ticket)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) relayed: Option<Box<Relayed>>,
-    /// Makes this the request of a watch. Its name is empty, so release 0.4.0 finds no handler.
+    /// Makes this the request of a watch. Its name is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) watch: Option<Box<Wait>>,
     #[serde(default = "null")]
     pub(crate) args: Raw,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
-    /// Another spelling of the key. It is looked up, but never stored, because release 0.7.0 ignores this field.
+    /// Another spelling of the key. It is looked up, but never stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key_alias: Option<Box<str>>,
     /// The nonce of the last [`Response::Resend`], or zero. It is `None` if the caller does not know that response.
@@ -124,7 +124,7 @@ pub(crate) enum Relayed {
     /// Asks only for the receiver's generation.
     Probe,
     Batch(Batch),
-    /// An operator drops or cancels an item. Release 0.5.0 cannot decode this request.
+    /// An operator drops or cancels an item.
     Drop(Place),
 }
 
@@ -135,7 +135,7 @@ pub(crate) struct Batch {
     pub(crate) messages: Vec<Message>,
     /// Whether another failure of the first message's handler becomes its result.
     pub(crate) is_last_attempt: bool,
-    /// `None` from release 0.5.0.
+    /// The sending entity, which the receiver records for operators.
     pub(crate) sender: Option<ChildId>,
 }
 
@@ -145,13 +145,13 @@ pub(crate) struct Message {
     pub(crate) args: Raw,
     /// Whether the sender has a result handler. Otherwise the reply is not stored.
     pub(crate) wants_result: bool,
-    /// Asks the receiver to store a failure, unless it has a result. Release 0.5.0 ignores this.
+    /// Asks the receiver to store a failure, unless it has a result.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_cancelled: bool,
-    /// Whether an earlier attempt may have crashed a member. Release 0.5.0 neither sets nor reads this.
+    /// Whether an earlier attempt may have crashed a member.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_suspect: bool,
-    /// The span that has sent the message. Release 0.7.0 neither sets nor reads this.
+    /// The span that has sent the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) trace: Option<StoredTrace>,
 }
@@ -239,7 +239,7 @@ mod tests {
     use crate::protocol::inquiry::OpenTickets;
 
     #[test]
-    fn release_0_4_cannot_decode_a_ticket_or_a_message() {
+    fn request_with_a_ticket_or_a_message_has_no_name() {
         let mut request = Request::new("add", null());
         request.set_ticket(Some(OpenTickets::default().issue(
             BootId::from_random(1),

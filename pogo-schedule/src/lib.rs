@@ -43,6 +43,7 @@ mod cron;
 mod driver;
 mod machine;
 mod metrics;
+mod older_data;
 mod record;
 mod run;
 mod schedule;

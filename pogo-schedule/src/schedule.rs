@@ -102,7 +102,7 @@ impl Schedule {
         Ok(schedule)
     }
 
-    /// Parses the schedule of a `command` child, which 0.1.0 may have stored. If the expression is
+    /// Parses the schedule of a `command` child, which may be stored without having been checked. If the expression is
     /// ambiguous, the schedule runs and reports itself unhealthy.
     ///
     /// # Errors

@@ -1,20 +1,16 @@
-//! The checkpoint of a schedule, in a format that 0.1.0 members can also read and write.
+//! The checkpoint of a schedule.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Failure, History, Outcome, RunRecord,
-    record::{from_millis, rfc3339, to_millis},
-    started::Started,
-};
+use crate::{Failure, History, Outcome, RunRecord, older_data, record::rfc3339, started::Started};
 
 /// The number of final outcomes that are kept.
 const HISTORY: usize = 20;
 /// The values of [`LastRun::outcome`] for a successful and an interrupted run.
-const OK: &str = "ok";
-const CUT_OFF: &str = "cut off";
+pub(crate) const OK: &str = "ok";
+pub(crate) const CUT_OFF: &str = "cut off";
 
 /// The state type of a scheduled child. It holds the history, and prevents a due time from running
 /// twice after a failover.
@@ -23,14 +19,14 @@ const CUT_OFF: &str = "cut off";
 pub struct ScheduleState {
     /// The expression and time zone that this state belongs to.
     pub(crate) schedule: String,
-    /// For 0.1.0: the time up to which no run is owed, in Unix milliseconds.
-    until: u64,
-    /// For 0.1.0: the due time of the active run.
+    /// The time up to which no run is owed, in Unix milliseconds. It is read only if `progress` is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<u64>,
+    /// The due time of the active run. It is read only if `progress` is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last: Option<LastRun>,
-    /// A 0.1.0 member ignores this field, and omits it from its own checkpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     progress: Option<Box<Progress>>,
 }
@@ -38,11 +34,11 @@ pub struct ScheduleState {
 /// The most recent finished run, as shown in the child's status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastRun {
-    due: String,
-    began: String,
-    took_ms: u64,
+    pub(crate) due: String,
+    pub(crate) began: String,
+    pub(crate) took_ms: u64,
     /// `ok`, or a description of the failure.
-    outcome: String,
+    pub(crate) outcome: String,
 }
 
 /// The scheduler's persistent state. Each due time moves from `queue` over `active` to `history`.
@@ -56,7 +52,7 @@ pub(crate) struct Progress {
     pub(crate) ready_since: u64,
     /// The run that may have started and is not known to have ended.
     pub(crate) active: Option<Pending>,
-    /// The runs that wait for their next attempt, in the order of their failures. Release 0.6.0 drops them.
+    /// The runs that wait for their next attempt, in the order of their failures.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     pub(crate) repeats: VecDeque<Repeat>,
     pub(crate) started: Started,
@@ -97,34 +93,20 @@ pub(crate) enum Origin {
 
 impl ScheduleState {
     pub(crate) fn new(schedule: &str, progress: &Progress, last: Option<LastRun>) -> Self {
-        let owed = progress.queue.iter().filter(|it| it.run.trigger.is_none());
         Self {
             schedule: schedule.to_owned(),
-            until: owed
-                .map(|it| to_millis(it.run.due).saturating_sub(1))
-                .fold(progress.cursor, u64::min),
-            begun: progress.active.as_ref().map(|it| to_millis(it.run.due)),
+            until: None,
+            begun: None,
             last,
             progress: Some(Box::new(progress.clone())),
         }
     }
 
-    /// Returns the progress, which is reconstructed if a 0.1.0 member wrote the state.
     pub(crate) fn into_progress(self) -> Progress {
-        if let Some(progress) = self.progress {
-            return *progress;
+        match self.progress {
+            Some(progress) => *progress,
+            None => older_data::progress(self.until.unwrap_or_default(), self.begun, self.last),
         }
-        let active = self.begun.map(|due| Pending {
-            run: RunRecord { outcome: Outcome::Running, ..RunRecord::new(from_millis(due)) },
-            origin: Origin::Due,
-            failures: 0,
-        });
-        let started = Started::all_until(self.until);
-        let mut progress = Progress { cursor: self.until, active, started, ..Progress::default() };
-        if let Some(run) = self.last.and_then(LastRun::into_record) {
-            progress.record(&run, Vec::new());
-        }
-        progress
     }
 }
 
@@ -174,21 +156,5 @@ impl LastRun {
 
     pub(crate) fn has_succeeded(&self) -> bool {
         self.outcome == OK
-    }
-
-    fn into_record(self) -> Option<RunRecord> {
-        let outcome = match self.outcome.as_str() {
-            OK => Outcome::Succeeded,
-            CUT_OFF => Outcome::Interrupted,
-            text if text.starts_with("took longer than") => Outcome::TimedOut,
-            _ => Outcome::Failed,
-        };
-        Some(RunRecord {
-            outcome,
-            reason: (outcome != Outcome::Succeeded).then_some(self.outcome),
-            began: humantime::parse_rfc3339(&self.began).ok(),
-            took_ms: Some(self.took_ms),
-            ..RunRecord::new(humantime::parse_rfc3339(&self.due).ok()?)
-        })
     }
 }

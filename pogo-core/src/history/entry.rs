@@ -1,7 +1,7 @@
 //! The stored form of an entry, and its stamp.
 //!
-//! An entry is a state record of 0.2.0 with two trailers, so older releases can still read it. The first has its content
-//! and history. The second, which 0.3.0 ignores, has its alarm and marks a completion. The stamp has these parts:
+//! An entry is a [`StateRecord`] with two trailers. The first has its content and history. The second has its alarm and
+//! marks a completion. Stored data may lack the second trailer or both. The stamp has these parts:
 //!
 //! | Field | Value |
 //! |---|---|
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Branch, History, Life, SpecPosition, StateRecord, StateSummary, is_state_key,
+    History, Life, SpecPosition, StateRecord, StateSummary, is_state_key, older_data,
     order::{Origin, Position},
 };
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
 /// The upper 32 bits of a deletion's author. They exceed those of every entry, and are below the tag of an update.
 const DELETION_TAG: u128 = 0xFFFF_FFFE;
 const TIME_MASK: u64 = (1 << 48) - 1;
-/// The recipient of an entry without state. No process has this id, so older releases neither inherit nor merge it.
+/// The recipient of an entry without state. No process has this id, so no instance merges it.
 const NO_RECIPIENT: BootId = BootId::from_random(0);
 
 /// What an entry holds.
@@ -57,7 +57,7 @@ pub(crate) struct Alarm {
 #[derive(Serialize, Deserialize)]
 struct Extension {
     alarm: Alarm,
-    /// The position of a completion. The first trailer has [`History::for_older_releases`] instead.
+    /// The position of a completion. The first trailer has [`History::for_first_trailer`] instead.
     completion: Option<Position>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Entry {
     pub(crate) kind: Kind,
     pub(crate) content: Content,
     pub(crate) history: History,
-    /// `None` if the writer did not know the alarm, as in 0.3.0. The record `alarm/<id>` then decides.
+    /// `None` if the writer did not know the alarm. The record `alarm/<id>` then decides.
     pub(crate) alarm: Option<Alarm>,
     /// The stored bytes. Only members that may need the state keep them.
     pub(super) value: Option<Bytes>,
@@ -98,8 +98,8 @@ impl Entry {
         value: &Bytes,
     ) -> Result<(Self, Option<BootId>), RecordError> {
         let (record, mut rest) = StateRecord::split(value)?;
-        let (content, mut history) =
-            take_trailer(&mut rest)?.unwrap_or_else(|| legacy_history(&record, version));
+        let (content, mut history) = take_trailer(&mut rest)?
+            .unwrap_or_else(|| older_data::derive_history(&record, version));
 
         let extension: Option<Extension> = take_trailer(&mut rest)?;
         if let Some(position) = extension.as_ref().and_then(|extension| extension.completion) {
@@ -124,19 +124,13 @@ impl Entry {
         Some(Self::decode(record.stamp.version, record.value.as_ref()?).ok()?.0)
     }
 
-    /// Decodes the state that a superseded instance of an older release has addressed to the surviving one.
-    pub(crate) fn read_addressed(record: &Record) -> Option<Self> {
-        let entry = Self::read(record)?;
-        Some(if entry.has_state() { entry } else { Self { content: Content::Handover, ..entry } })
-    }
-
     pub(super) fn encode(
         &self,
         state: Bytes,
         recipient: Option<BootId>,
     ) -> Result<Bytes, RecordError> {
         let record = self.state_record(state, recipient);
-        let first = (self.content, self.history.for_older_releases());
+        let first = (self.content, self.history.for_first_trailer());
         let Some(alarm) = self.alarm else { return record.pack_with_trailer(&first) };
         let completion = self.history.is_completion.then_some(self.history.position);
         record.pack_with_trailer(&(first, Extension { alarm, completion }))
@@ -184,7 +178,7 @@ impl Entry {
 
     /// Returns whether [`to_record`](Self::to_record) can reproduce the entry.
     pub(super) fn is_complete(&self) -> bool {
-        self.value.is_some() || !(self.has_state() || self.history.is_legacy())
+        self.value.is_some() || !(self.has_state() || self.history.is_derived())
     }
 
     pub(crate) fn to_record(&self) -> Option<Record> {
@@ -198,7 +192,7 @@ impl Entry {
         if end <= life.after
             || end >= Some(life.at)
             || !self.is_complete()
-            || self.history.is_legacy()
+            || self.history.is_derived()
         {
             return false;
         }
@@ -283,23 +277,4 @@ fn author_of(history: &History) -> BootId {
     let sequence = sequence.min((1 << 48) - 1);
     let branch = u128::from(history.branch.0);
     BootId::from_random(u128::from(term) << 80 | u128::from(sequence) << 32 | branch)
-}
-
-/// Derives the content and history of a record that 0.2.0 or an earlier release wrote.
-fn legacy_history(record: &StateRecord, version: Version) -> (Content, History) {
-    let content = match (record.is_checkpoint, record.absorb_by) {
-        (true, _) => Content::Checkpoint,
-        (false, None) => Content::Handover,
-        (false, Some(_)) => Content::Empty,
-    };
-
-    // The final state of a superseded instance ranks like its predecessor, because it was not acknowledged.
-    let sequence = record.lineage.get().saturating_sub(record.absorb_by.is_some().into());
-    let checkpoints = if record.is_checkpoint { sequence.max(1) } else { 0 };
-
-    // Its instance was launched after its spec version was written, and before the next start.
-    let life = Life { after: None, at: SpecPosition::of(version) };
-    let position = Position { checkpoints, sequence, ..Position::default() };
-    let branch = Branch::new(version.author, &[version.hash]);
-    (content, History { origin: Origin::Legacy, ..History::root(life, position, branch) })
 }

@@ -22,8 +22,8 @@ pub fn after_state_merge(
     stored: &Record,
     now: WallTime,
 ) -> Option<(Key, Record)> {
-    // The records and tombstones of an older release do not say whether a stop preceded them.
-    let new = Entry::read(stored).filter(|entry| !entry.history.is_legacy());
+    // Records without a history, and their tombstones, do not say whether a stop preceded them.
+    let new = Entry::read(stored).filter(|entry| !entry.history.is_derived());
     let old = Entry::read(replaced);
     let write_back = |mut entry: Entry| {
         entry.raise_above(Some(stored.stamp.version));
@@ -35,7 +35,7 @@ pub fn after_state_merge(
             return old.history.replaces(&new.history);
         }
         let end = deleted_until(stored.stamp.version);
-        !old.history.is_legacy() && end.is_some_and(|end| old.history.life.at > end)
+        !old.history.is_derived() && end.is_some_and(|end| old.history.life.at > end)
     };
     if old.as_ref().is_some_and(is_winner) {
         let mut old = old?;

@@ -27,12 +27,14 @@
 //! | `merge` | What a gossip replica does after it has replaced an entry |
 //! | `restore` | Merges the entry of a snapshot |
 //! | `operator` | An operator's choice of state |
+//! | `older_data` | The records that have no history |
 
 mod entry;
 mod fork;
 mod keys;
 mod life;
 mod merge;
+mod older_data;
 mod operator;
 mod order;
 mod replica;

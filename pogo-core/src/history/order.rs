@@ -61,7 +61,7 @@ pub(super) enum Origin {
     Ordinary,
     /// An entry that only a quorum can acknowledge.
     Quorum,
-    /// A record of 0.2.0 or earlier, which has a sequence number but no ancestry.
+    /// A record without trailers, which has a sequence number but no ancestry.
     Legacy,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct History {
     pub(super) origin: Origin,
     /// The sequence number of the last ancestor on each other branch, oldest first.
     pub(super) ancestors: Vec<(Branch, u64)>,
-    /// The sequence number of the last legacy ancestor, or 0.
+    /// The sequence number of the last ancestor that had no ancestry itself, or 0.
     pub(super) last_legacy: u64,
     /// Whether the entry completes the child. It is stored in the entry's second trailer.
     #[serde(skip)]
@@ -102,7 +102,7 @@ impl History {
         next.is_completion = false;
         next.life.after = life.after.max(self.life.after);
 
-        if self.is_legacy() {
+        if self.is_derived() {
             next.last_legacy = self.position.sequence;
             return next;
         }
@@ -130,10 +130,6 @@ impl History {
         self.position.decisions > other.position.decisions
     }
 
-    pub(super) fn is_legacy(&self) -> bool {
-        self.origin == Origin::Legacy
-    }
-
     /// Returns whether this entry is, or descends from, the entry `sequence` of `branch`.
     pub(super) fn reaches(&self, branch: Branch, sequence: u64) -> bool {
         let own = (self.branch, self.position.sequence);
@@ -146,19 +142,11 @@ impl History {
         self.reaches(other.branch, other.position.sequence)
     }
 
-    /// Like [`descends_from`](Self::descends_from), but presumes the ancestry that older releases do not record.
+    /// Like [`descends_from`](Self::descends_from), but presumes the ancestry of records that have none.
     pub(crate) fn contains(&self, other: &Self) -> bool {
-        let sequence = other.position.sequence;
-        // Older releases give a descendant a higher sequence number, and record nothing else.
-        let is_presumed = if self.is_legacy() {
-            sequence < self.position.sequence && other.life.at <= self.life.at
-        } else {
-            other.is_legacy() && sequence <= self.last_legacy
-        };
-
         // Every descendant of a checkpoint is a checkpoint.
         let is_possible = self.position.checkpoints > 0 || other.position.checkpoints == 0;
-        is_possible && (is_presumed || self.descends_from(other))
+        is_possible && (self.presumably_contains(other) || self.descends_from(other))
     }
 
     /// Returns whether this entry replaces `other`. No entry replaces itself, and no two replace each other.
@@ -175,13 +163,8 @@ impl History {
             return other.is_completion;
         }
 
-        // A legacy record has no term, and its count of checkpoints is only derived from its sequence number.
-        if self.is_legacy() || other.is_legacy() {
-            let rank = |history: &Self| {
-                let Position { decisions, checkpoints, sequence, .. } = history.position;
-                (decisions, checkpoints > 0, sequence, !history.is_legacy(), history.branch)
-            };
-            return rank(self) > rank(other);
+        if self.is_derived() || other.is_derived() {
+            return self.rank_without_ancestry() > other.rank_without_ancestry();
         }
         (self.position, self.branch) > (other.position, other.branch)
     }
@@ -201,9 +184,9 @@ impl History {
             && other.position.decisions >= self.position.decisions
     }
 
-    /// Returns this history as 0.3.0 must see it. That release knows no completions, so one that yields gets the lowest
-    /// rank. Old and new replicas would otherwise each keep writing back their own winner.
-    pub(super) fn for_older_releases(&self) -> Cow<'_, Self> {
+    /// Returns this history as the first trailer stores it. A completion that yields has the lowest rank there, and its
+    /// real position is in the second trailer. The version hashes these bytes, so all members must encode them alike.
+    pub(super) fn for_first_trailer(&self) -> Cow<'_, Self> {
         if !self.is_unordered_completion() {
             return Cow::Borrowed(self);
         }

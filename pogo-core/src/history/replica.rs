@@ -111,10 +111,10 @@ impl Replica {
         self.stamp = Some(stamp);
 
         let Some(entry) = entry else {
-            // An older release also writes a tombstone when it consumes a handover.
+            // In stored data without histories, a tombstone can also mean that a handover was consumed.
             let survives = |head: &Entry| match deleted_until(stamp.version) {
                 Some(end) => {
-                    head.value.is_some() && !head.history.is_legacy() && head.history.life.at > end
+                    head.value.is_some() && !head.history.is_derived() && head.history.life.at > end
                 }
                 None => head.content == Content::Checkpoint && outlasts(head, observer),
             };
@@ -163,9 +163,9 @@ impl Replica {
         let entry_wins =
             !is_stale && if store_wins { is_stored } else { entry.history.replaces(&head.history) };
 
-        // The record of an older release does not say whether a stop preceded it.
+        // A record without a history does not say whether a stop preceded it.
         let may_write_back = head.is_complete()
-            && (is_stale || !entry.history.is_legacy() || outlasts(&head, observer));
+            && (is_stale || !entry.history.is_derived() || outlasts(&head, observer));
         if !is_stale && (entry_wins || may_write_back) {
             // A start need not wait for the loser, even if a release or an idle mark announces it.
             let loser = if entry_wins { &head } else { &entry };
@@ -239,11 +239,11 @@ impl Replica {
     }
 
     /// Returns the tombstone that deletes the stored entry, if the entry belongs to a life before `life`. If the child
-    /// `has_ended`, that includes the record of an older release.
+    /// `has_ended`, that includes a record without a history.
     pub(crate) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
         let is_over = |head: &&Entry| {
             head.is_significant()
-                && (life.excludes(head.history.life) || (has_ended && head.history.is_legacy()))
+                && (life.excludes(head.history.life) || (has_ended && head.history.is_derived()))
         };
         let ended_hlc = self.head.as_ref().filter(is_over).map(|head| head.version.hlc);
         let ended_hlc = ended_hlc.or_else(|| self.awaited().filter(|_| has_ended).map(|_| 0))?;
@@ -264,7 +264,7 @@ impl Replica {
         self.announced = 0;
         self.waived = 0;
         self.lost = None;
-        if self.head(life).is_none_or(|head| head.history.is_legacy()) {
+        if self.head(life).is_none_or(|head| head.history.is_derived()) {
             self.discard_copy();
         }
     }

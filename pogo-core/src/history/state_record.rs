@@ -21,7 +21,7 @@ pub(crate) struct StateRecord {
     pub(crate) absorb_by: Option<BootId>,
     pub(crate) state: Bytes,
     /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
-    /// an optional trailing byte, which early 0.1.0 ignores.
+    /// an optional trailing byte.
     #[serde(skip)]
     pub(crate) is_checkpoint: bool,
 }
@@ -36,7 +36,7 @@ struct Borrowed<'a> {
 }
 
 impl StateRecord {
-    /// Encodes the record as 0.2.0 does.
+    /// Encodes the record without trailers.
     pub(crate) fn pack(&self) -> Result<Bytes, RecordError> {
         if self.is_checkpoint { self.pack_with_trailer(&()) } else { self.encode(&self) }
     }

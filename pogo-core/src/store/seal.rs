@@ -15,7 +15,7 @@ use crate::{
     time::WallTime,
 };
 
-/// Releases up to 0.7.0 ignore the keys under `deploy/`.
+/// The key of the seal. The node treats every key under `deploy/` as foreign, and not as garbage.
 const KEY: &str = "deploy/store-seal";
 /// The key of the record of losses (R51).
 pub(crate) const LOSS_KEY: &str = "deploy/loss";

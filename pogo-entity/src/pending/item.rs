@@ -30,7 +30,7 @@ pub struct Item {
     pub name: Option<String>,
     /// The receiver of a message.
     pub receiver: Option<ChildId>,
-    /// The sender that has not confirmed the results, if it is known. Release 0.5.0 does not record it.
+    /// The sender that has not confirmed the results, if it is known.
     pub sender: Option<ChildId>,
     /// The JSON of the arguments, of the parked result, or of the list of unconfirmed results.
     pub value: Arc<RawValue>,

@@ -55,13 +55,13 @@ impl Generations {
 pub(crate) struct Row<R> {
     confirmed: u64,
     pub(crate) results: Vec<R>,
-    /// Only operators need this. Release 0.5.0 neither sends nor keeps it.
+    /// Only operators need this. A stored row may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sender: Option<ChildId>,
-    /// The start marker: the process that has begun to handle the message after the results. Release 0.5.0 drops it.
+    /// The start marker: the process that has begun to handle the message after the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     started_by: Option<BootId>,
-    /// Whether no run has begun a message after the results without finishing it. Release 0.6.0 drops this.
+    /// Whether no run has begun a message after the results without finishing it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_harmless: bool,
 }

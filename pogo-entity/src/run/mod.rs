@@ -175,10 +175,13 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Starts the age of the effects that release 0.5.0 has stored. It is stored at once, or each move would reset it.
+    /// Starts the age of the effects that have no start time. That time is stored at once, or each move would reset it.
     fn date_effects(&mut self) {
         let now = self.now();
-        let Some(dated) = self.commits.draft.outbox.with_start_times(now) else { return };
+        let Some(dated) = crate::older_data::with_start_times(&self.commits.draft.outbox, now)
+        else {
+            return;
+        };
 
         let draft = &mut *self.commits.draft;
         if draft.reserve(dated.bytes() - draft.outbox.bytes()).is_ok() {

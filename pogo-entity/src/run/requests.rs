@@ -251,7 +251,7 @@ impl Runner<'_> {
     }
 }
 
-/// Returns `key`, and then the request's alias of it. The order matters if release 0.7.0 has stored both, for different writes.
+/// Returns `key`, and then the request's alias of it. The order matters if a checkpoint has both, for different writes.
 fn spellings(key: Key, request: &Request) -> impl Iterator<Item = Key> {
     let alias = request.key_alias.as_deref().map(|alias| key.renamed(alias));
     iter::once(key).chain(alias)

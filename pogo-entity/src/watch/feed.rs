@@ -20,7 +20,6 @@ use super::waiters::{RENEWAL, Version, Wait};
 use crate::{Cause, Request, Response, error::Failure, json::canonical, reference::Reference};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// This is also how often a feed reads an entity whose member runs release 0.4.0, which reports no changes.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The first pause after a read that may have crashed two members. Each further one is four times as long.
 const CRASH_PAUSE: Duration = Duration::from_secs(16);

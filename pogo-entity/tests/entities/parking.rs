@@ -48,9 +48,8 @@ fn failing_result_handler_does_not_repeat_its_effect() {
     assert_eq!(bank.provider.attempts.lock().unwrap().len(), 1);
 }
 
-/// Release 0.5.0 drops every field that it does not know, and keeps an effect that it does not know.
 #[test]
-fn parked_result_has_only_the_fields_of_an_effect_of_release_0_5() {
+fn parked_result_is_stored_as_an_effect() {
     let mut bank = with_broken_handlers();
     bank.act("a", send("b", Act::Add(5))).unwrap();
     bank.run_for(SECOND * 2);
@@ -151,7 +150,7 @@ fn undecodable_reply_blocks_no_later_message_and_becomes_no_error() {
 homes::also_in_rows!(
     failing_result_handler_delays_no_message_and_leaves_nothing_in_the_receiver,
     failing_result_handler_does_not_repeat_its_effect,
-    parked_result_has_only_the_fields_of_an_effect_of_release_0_5,
+    parked_result_is_stored_as_an_effect,
     parked_results_fill_the_outbox_and_then_hold_up_their_channel,
     new_result_does_not_wait_for_every_parked_one_that_hangs,
     undecodable_reply_blocks_no_later_message_and_becomes_no_error,

@@ -79,7 +79,7 @@ pub(in crate::node) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
     if let Some(size) = node.session.listed_quorum() {
         return Some(size);
     }
-    // The voters of 0.5.0 have no list.
+    // Without a list of voters, the sizes that they publish decide.
     let published = node.members.voters().filter_map(|it| it.record.as_ref()?.quorum);
     let size = published.min().or_else(|| node.session.configured_quorum())?;
     let voters = Voters { live: node.members.voters().count(), ..node.takeover.voters().clone() };

@@ -45,7 +45,7 @@ impl Node {
         }
     }
 
-    /// Every member does this, because the child's owner may be of an older release. All write the same record.
+    /// Every member does this, so that the expiry does not depend on the child's owner. All write the same record.
     pub(in crate::node) fn on_hold_expired(&mut self, id: ChildId) {
         if self.hold_of(&id).is_none() {
             return;

@@ -127,8 +127,7 @@ pub struct FailedChild {
 
 /// The life cycle state of a child.
 ///
-/// In JSON, `Idle` and `Paused` have the state `stopping` and an additional field `suspended`, so
-/// that 0.1.0 clients can read them.
+/// In JSON, `Idle` and `Paused` have the state `stopping` and an additional field `suspended`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "StatusJson", into = "StatusJson")]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! The serialized form of [`Status`], which has only the states that 0.1.0 clients can parse.
+//! The serialized form of [`Status`], in which an idle or paused child has the state `stopping`.
 
 use serde::{Deserialize, Serialize};
 

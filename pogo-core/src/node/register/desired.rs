@@ -215,7 +215,7 @@ impl Desired {
         let activation = Activation { suspension, state, ..old.activation };
         let declaration = old.declaration.clone();
         let failure = old.failure.clone();
-        // An older release omits the end of the previous life.
+        // A stored record may omit the end of the previous life.
         let previous_end = old.previous_end.max(new.previous_end);
         let completion = old.completion.clone();
         old == SpecRecord {

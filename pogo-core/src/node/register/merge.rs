@@ -97,7 +97,7 @@ fn restore_end(known: &Desired, incoming: &Desired) -> Option<Record> {
     }
 
     let value = incoming.value()?;
-    // An older release drops the field from a record that it has seen. A temporary child could run twice.
+    // A writer that has seen the known record has replaced it deliberately. A temporary child could run twice.
     if value.over == Some(known.version) || value.spec.restart == Restart::Temporary {
         return None;
     }
@@ -113,7 +113,7 @@ fn restore_end(known: &Desired, incoming: &Desired) -> Option<Record> {
 /// on the other side of a partition.
 fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
     let Form::Update { at } = known.version.form() else { return None };
-    // An older release may overwrite an update deliberately, with a clock that is behind.
+    // A stored record may have overwritten the update deliberately, with a clock that was behind.
     let is_later =
         at > incoming.version.written_at() && incoming.value()?.over != Some(known.version);
     // A temporary child could run twice under two versions.

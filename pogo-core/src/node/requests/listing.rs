@@ -387,7 +387,7 @@ impl Node {
         if desired.spent_by().is_some() {
             return Some((None, "the member that ran it is gone".to_owned()));
         }
-        // The report may arrive before the record, and a 0.1.0 member writes no record.
+        // The report may arrive before the record.
         let mine = child.local().filter(|it| it.version() == version);
         let mine = mine.and_then(|it| Some((self.boot, it.extras().failure.clone()?)));
         let (by, error) = mine.or_else(|| {

@@ -30,7 +30,7 @@ impl Node {
 
     /// Returns the actual cause and its remedy, if `reason` is `NoMemberAvailable` although no cordon, drain or join explains it.
     ///
-    /// The result is a string, because a further [`PendingReason`] would keep older clients from reading a listing.
+    /// The result is a string, because a further [`PendingReason`] would keep the command line of 0.8.0 from reading a listing.
     pub(super) fn refine_reason(&self, reason: &PendingReason, spec: &ChildSpec) -> Option<String> {
         if *reason != PendingReason::NoMemberAvailable {
             return None;

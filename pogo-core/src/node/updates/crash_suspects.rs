@@ -135,7 +135,7 @@ impl Node {
         for (id, (version, suspicion)) in suspects {
             let Some(child) = self.children.edit(&id) else { continue };
             let crashes = child.crashes_mut();
-            // The writer of the previous crash has failed, or runs an older release.
+            // The writer of the previous crash has failed.
             let is_behind = crashes.suspicion(version) != crashes.recorded_suspicion(version);
             crashes.suspect(version, suspicion);
             if is_writer || is_behind {

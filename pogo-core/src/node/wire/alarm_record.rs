@@ -1,4 +1,4 @@
-//! The value of `alarm/<id>` (R35), in which 0.3.0 keeps alarms. A tombstone means that the child has no alarm.
+//! The value of `alarm/<id>` (R35). A tombstone means that the child has no alarm.
 
 use serde::{Deserialize, Serialize};
 

@@ -16,10 +16,9 @@ pub(in crate::node) struct CrashesRecord {
     pub(in crate::node) version: Version,
     /// The member processes that crashed while starting the child.
     pub(in crate::node) boots: BTreeSet<BootId>,
-    /// The member names of those processes. Releases before 0.2.0 omit them.
+    /// The member names of those processes. A stored record may omit them.
     #[serde(default)]
     pub(in crate::node) names: Vec<(BootId, MemberName)>,
-    /// Releases before 0.5.0 ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) suspicion: Option<Suspicion>,
 }
@@ -37,7 +36,7 @@ pub(in crate::node) struct Suspicion {
     /// Whether no other child was a suspect of the last crash.
     pub(in crate::node) is_alone: bool,
     pub(in crate::node) measure: Measure,
-    /// How many successive crashes some child of this cluster may have in common by chance. 0.5.0 omits this field.
+    /// How many successive crashes some child of this cluster may have in common by chance. A stored record may omit this.
     #[serde(default)]
     pub(in crate::node) by_chance: u32,
 }

@@ -65,10 +65,10 @@ pub(in crate::node) struct MetadataRecord {
     /// Hashes of the reasons for which departed members rejected children without that being a problem (R31).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(in crate::node) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
-    /// The verdict of the process's trial (R31). Releases up to 0.6.0 publish none.
+    /// The verdict of the process's trial (R31).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) trial: Option<TrialRecord>,
-    /// The durations for which other voters must wait (R17). Releases up to 0.7.0 publish none.
+    /// The durations for which other voters must wait (R17).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) timing: Option<TimingRecord>,
 }

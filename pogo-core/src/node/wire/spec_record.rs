@@ -30,7 +30,7 @@ const SHORT_ARGS: usize = 64;
 pub(in crate::node) enum Encoding {
     /// Omits default values, which makes the defaults part of the format. This release writes it.
     Short,
-    /// Includes default values, as early 0.1.0 does.
+    /// Includes default values. Only stored data has it.
     Full,
 }
 
@@ -70,19 +70,19 @@ pub(in crate::node) struct SpecRecord {
     /// The longest grace period of an earlier quorum version that may still be running, if this version's is shorter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) prior_grace: Option<Duration>,
-    /// Whether the child is idle or paused. Earlier releases ignore this field.
+    /// Whether the child is idle or paused.
     #[serde(default, skip_serializing_if = "Activation::is_none")]
     pub(in crate::node) activation: Activation,
-    /// The list that declared the child. Earlier releases ignore this field.
+    /// The list that declared the child.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) declaration: Option<Arc<Declaration>>,
-    /// The member and the error of the run that ended the child (R4). Earlier releases ignore this field.
+    /// The member and the error of the run that ended the child (R4).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) failure: Option<Arc<(MemberName, String)>>,
-    /// The stop or completion that ended the child's previous life (R9). Releases before 0.3.0 ignore this field.
+    /// The stop or completion that ended the child's previous life (R9).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) previous_end: Option<SpecPosition>,
-    /// The entry that has completed the child, if a concurrent branch may survive it (R9). 0.3.0 ignores this field.
+    /// The entry that has completed the child, if a concurrent branch may survive it (R9).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) completion: Option<Arc<History>>,
     /// The child's spec.
@@ -135,7 +135,7 @@ impl SpecRecord {
 
     /// Returns the stop or completion that ended the child's previous life, if the record names one (R9).
     pub(in crate::node) fn last_end(&self) -> Option<SpecPosition> {
-        // An older release records only the version that it replaced.
+        // A stored record may name only the version that it replaced.
         self.previous_end
             .or_else(|| self.over.filter(|it| it.is_of_tombstone()).map(SpecPosition::of))
     }
@@ -246,10 +246,10 @@ struct Short<S> {
     #[serde(skip_serializing_if = "Option::is_none")]
     completion: Option<Arc<History>>,
     spec: S,
-    /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
+    /// The soft placement rules, which the format stores outside the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     balancing: Option<Box<SoftRules>>,
-    /// Whether the spec's mode was resolved from `Singleton`, which 0.5.0 cannot decode.
+    /// Whether the spec's mode was resolved from `Singleton`. The stored spec has only the resolved mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_singleton: bool,
     /// Whether the spec named no mode, and has received that of its kind of entity.

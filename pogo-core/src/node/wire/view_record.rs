@@ -19,7 +19,7 @@ pub(in crate::node) struct ViewRecord {
     pub(in crate::node) cordons: u32,
     /// The visible members that are joining or draining (R17).
     pub(in crate::node) inactive: Vec<BootId>,
-    /// A trailer, which 0.4.0 and earlier ignore.
+    /// A trailer, which is omitted if it has the default value.
     #[serde(skip)]
     pub(in crate::node) quorum: QuorumView,
 }
@@ -31,7 +31,7 @@ pub(in crate::node) struct QuorumView {
     pub(in crate::node) non_voters: Vec<BootId>,
     /// Whether all takeover waits of the publisher have ended.
     pub(in crate::node) awaits_nobody: bool,
-    /// A second trailer, which 0.7.0 and earlier ignore.
+    /// A second trailer, which is omitted if it has the default value.
     #[serde(skip)]
     pub(in crate::node) losses: LossesView,
 }

@@ -22,7 +22,7 @@ use crate::{
 
 pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
 pub(crate) const VERSION: &[u8] = b"1\n";
-/// Older releases skip what they do not know, so a file with rows needs a version that they refuse.
+/// A file with rows has its own version, because a reader of version 1 would skip them silently.
 pub(crate) const VERSION_WITH_ROWS: &[u8] = b"2\n";
 
 /// A backend-independent copy of one scope: specs, child state, alarms, marks of stopped and finished
@@ -149,7 +149,7 @@ impl ClusterSnapshot {
         [MAGIC, VERSION_WITH_ROWS, &encode(&(&self.homes, chunks))].concat()
     }
 
-    /// Encodes the parts that follow the children. Earlier releases skip those that they do not know.
+    /// Encodes the parts that follow the children. A reader skips those that it does not know.
     pub(crate) fn appendix(&self) -> Vec<u8> {
         if let Some(origin) = &self.origin {
             let mut bytes = encode(&(&self.sets, &self.alarms, origin));

@@ -127,7 +127,7 @@ impl Inspect<'_> {
         (!fits).then(|| self.node().unplaceable_reason(spec))
     }
 
-    /// Returns the records of the alarms that 0.3.0 has changed last. The other alarms are part of their child's state.
+    /// Returns the records of the alarms that differ from their history. The other alarms are part of their child's state.
     pub(crate) fn alarm_records(self) -> BTreeMap<ChildId, Record> {
         let children = self.node().children.iter();
         children.filter_map(|(id, it)| Some((id.clone(), it.alarm_outside_history()?))).collect()

@@ -131,7 +131,7 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
 }
 
 impl FoundStates {
-    /// Returns whether an entity has written the current state. A member of 0.4.0 does not publish its kinds of entities.
+    /// Returns whether an entity has written the current state. No live member needs to know its kind.
     pub(crate) fn is_of_entity(&self) -> bool {
         let current = self.current.as_ref().filter(|it| it.kind == self.query.kind);
         current.and_then(Entry::state).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
