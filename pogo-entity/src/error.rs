@@ -154,7 +154,6 @@ pub enum DeliveryError<E = Never> {
 
 /// Why a request was not applied, as it is sent between members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Failure {
     pub(crate) reason: String,
     #[serde(rename = "retryable")]

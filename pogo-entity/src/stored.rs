@@ -207,7 +207,6 @@ impl Contents {
 }
 
 /// The state of an entity's child. It decodes only if its state is a valid `E`.
-#[doc(hidden)]
 pub struct Stored<E> {
     pub(crate) contents: Contents,
     /// Whether a hand-written child of the same kind has stored a bare `E`.

@@ -15,7 +15,6 @@ const LONGEST_BACKOFF: Duration = Duration::from_secs(54);
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-#[doc(hidden)]
 pub struct Time(u64);
 
 impl Time {

@@ -28,7 +28,6 @@ pub(crate) const VALUE_BYTES: usize = limits::CALL_BYTES - 4 * 1024;
 /// It has one of `name`, `ticketed` and `relayed`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-#[doc(hidden)]
 pub struct Request {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<Cow<'static, str>>,
@@ -158,7 +157,6 @@ pub(crate) struct Message {
 
 /// The response to a request from a relay.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Receipt {
     pub(crate) generation: Generation,
     /// The stored results of the first messages.
@@ -177,7 +175,6 @@ impl Receipt {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum Response {
     /// The handler's reply.
     Ok(Arc<RawValue>),

@@ -47,7 +47,7 @@ pub use pogo_core::{
     },
     node::{
         AllowListError, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
-        FailedChild, LeavePlan, MemberView, MissingState, Only, PendingReason, RequestError,
+        FailedChild, LeavePlan, MemberView, MissingState, PendingReason, RequestError,
         StartChildError, Started, StopDelay, StuckWrites, Terminated,
     },
     placement, record,

@@ -67,7 +67,6 @@ impl Node {
     ///
     /// # Errors
     /// Returns both results if they differ.
-    #[doc(hidden)]
     pub fn check_counts(&self) -> Result<(), Violation> {
         let mut listed = BTreeMap::<Kind, KindCounts>::new();
         for child in self.inspect().children(Listing::Global) {

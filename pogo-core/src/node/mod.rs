@@ -87,15 +87,12 @@ use self::{
     timers::{Timer, Timers},
     updates::MemberFailures,
 };
-#[doc(hidden)]
 pub use self::{
-    cluster::AllowList as Only,
     config::EntityMode,
     features::saved_child::{RestorePlan, SavedChild, Stored, state_json},
     requests::ListRequest,
     wire::{Declaration, ListId, is_forgotten},
 };
-#[doc(hidden)]
 pub use crate::history::{
     StateSummary, after_state_merge, is_commit, is_completion, is_quorum_state, is_state_key,
 };

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Notify, task::AbortHandle, time::Instant};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{codec::ConnectionId, feed::FeedItem, feed::Sender};
 use crate::membership::{Backoff, Event, Health, MembershipError};
@@ -84,7 +84,6 @@ impl<C> Link<C> {
     }
 
     /// Returns the age of the latest connection, unless it is the session's first.
-    #[doc(hidden)]
     pub fn since_reconnect(&self) -> Option<Duration> {
         lock(&self.reconnected_at).map(|at| at.elapsed())
     }
@@ -196,7 +195,6 @@ impl Outage {
     }
 
     /// Returns the warning to log for a failure, if one is due.
-    #[doc(hidden)]
     pub fn warning(&mut self, reason: &str, is_permanent: bool) -> Option<&'static str> {
         let message = if self.log.is_empty() {
             "the store is unavailable; retrying"
@@ -244,18 +242,6 @@ impl OutageLog {
             self.0 = Some((reason.to_owned(), now + interval));
         }
         is_due
-    }
-}
-
-/// Aborts a task when dropped.
-#[deprecated(note = "use `tokio_util::task::AbortOnDropHandle`")]
-#[derive(Debug)]
-pub struct AbortOnDrop(pub AbortHandle);
-
-#[expect(deprecated, reason = "released API")]
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

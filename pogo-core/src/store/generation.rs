@@ -100,7 +100,6 @@ impl StoreGeneration {
 
 impl JoinedGeneration {
     /// Describes a join of the server cluster `cluster`, whose generation record is `stored`.
-    #[doc(hidden)]
     pub fn new(stored: Option<StoreGeneration>, cluster: u64, rolled_back: bool) -> Self {
         let life =
             stored.unwrap_or(StoreGeneration { number: 0, cluster, epoch: None, after: None });
@@ -112,7 +111,6 @@ impl JoinedGeneration {
     ///
     /// # Errors
     /// Returns [`MembershipError::Unavailable`] if the epoch is unknown.
-    #[doc(hidden)]
     pub fn require_epoch(&self, backend: &'static str) -> Result<(), MembershipError> {
         if self.epoch.is_some() {
             return Ok(());
@@ -148,7 +146,6 @@ impl JoinedGeneration {
 
 impl KnownState {
     /// Records a completed join. `revision` and `witnesses` include its first snapshot.
-    #[doc(hidden)]
     pub fn record_join(
         &mut self,
         joined: &JoinedGeneration,
@@ -165,7 +162,6 @@ impl KnownState {
 
     /// Returns whether the store has lost data since the last join. The arguments are those of
     /// [`next`](Self::next).
-    #[doc(hidden)]
     pub fn has_lost(&self, there: Option<StoreGeneration>, is_older: bool) -> bool {
         self.life.is_some_and(|(known, _)| {
             is_older || there.is_none_or(|there| there.number != known.number)

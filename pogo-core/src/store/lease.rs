@@ -39,7 +39,6 @@ impl LastRenewal {
     }
 
     /// Waits until the next regular renewal is late by [`fallback_delay`].
-    #[doc(hidden)]
     pub async fn overdue(&self, clock: &dyn Clock, ttl: Duration) {
         let overdue_after = renewal_interval(ttl) + fallback_delay(ttl);
         loop {

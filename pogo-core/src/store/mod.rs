@@ -27,7 +27,6 @@ mod owned_record_log;
 mod paging;
 mod quota;
 mod records;
-#[doc(hidden)]
 pub mod row_loss;
 mod seal;
 #[cfg(test)]
@@ -58,7 +57,6 @@ pub use self::{
 };
 // Shared by Pogo's own backends.
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub use self::{
     advice::{TlsAdvice, missing_settings},
     batch_limit::SharedLimit,
@@ -66,42 +64,9 @@ pub use self::{
     lease::{capabilities, fallback_delay, renewal_interval},
     paging::{JoinProgress, PageSize},
 };
-#[doc(hidden)]
 pub use self::{
     batch_limit::{BatchLimit, BatchSize},
     feed_records::{FeedRecord, SnapshotRecords, latest_values},
     records::{MAX_VALUE_BYTES, check_size},
     seal::{GenerationHistory, Seal},
 };
-
-// Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used
-// to import variants or as a constructor.
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-#[expect(deprecated, reason = "released API")]
-pub use self::connection::{AbortOnDrop, AbortOnDrop as Parts};
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use self::{Disconnect as Fall, FeedItem as Told};
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StoreGeneration`")]
-pub type Life = StoreGeneration;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `JoinedGeneration`")]
-pub type Entered = JoinedGeneration;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `KnownState`")]
-pub type Memory = KnownState;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NextGeneration`")]
-pub type Next = NextGeneration;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StoredRecord`")]
-pub type Standing = StoredRecord;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ConnectionId`")]
-pub type LinkMark = ConnectionId;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LastRenewal`")]
-pub type Renewed = LastRenewal;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use pogo_core::{
-    node::{Only, PendingReason, Status},
+    node::{AllowList, PendingReason, Status},
     runtime::{Child, ChildContext, ChildError, Exit, StartError},
 };
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,9 @@ impl Child for Tool {
     type Args = Job;
     type State = ();
 
-    fn only(&self) -> Option<Only> {
-        self.advertises.then(|| Only::new("tool", self.allowed.iter().map(ToString::to_string)))
+    fn only(&self) -> Option<AllowList> {
+        self.advertises
+            .then(|| AllowList::new("tool", self.allowed.iter().map(ToString::to_string)))
     }
 
     fn accepts(&self, job: &Job) -> Result<(), ChildError> {

@@ -12,7 +12,6 @@ pub(crate) const RENEWAL: Duration = Duration::from_secs(10);
 
 /// Identifies a stored state. It is never used again, even if the same state returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Version {
     run: UniqueId,
     changes: u64,

@@ -68,7 +68,6 @@ impl Node {
 
 impl Inspect<'_> {
     /// Returns the budget for idle state in bytes, once this member has exceeded it.
-    #[doc(hidden)]
     pub fn exceeded_idle_state_budget(self) -> Option<usize> {
         let node = self.node();
         node.idle_copies.has_discarded.then_some(node.config.idle_state_budget)

@@ -69,7 +69,6 @@ pub struct Config {
     /// The digest of the list that this member declares for each set (R36).
     pub declared_lists: BTreeMap<SetName, u64>,
     /// The kinds of entities that this member runs (R38).
-    #[doc(hidden)]
     pub entities: BTreeMap<Kind, EntityMode>,
     /// The kinds that this member runs in shards. Their ids are reserved even before the shards exist (R45).
     pub(crate) sharded_kinds: BTreeSet<Kind>,
@@ -99,7 +98,6 @@ pub enum Consistency {
 }
 
 /// What the code of an entity says about its mode.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EntityMode {

@@ -235,10 +235,8 @@ pub enum Input {
         change: AlarmChange,
     },
     /// The driver has work outside any child, with this grace period, or no longer has any. A departure waits for it.
-    #[doc(hidden)]
     DelayDeparture(Option<Duration>),
     /// The checks that follow the first join have passed, so this member may take children.
-    #[doc(hidden)]
     ChecksPassed,
     /// The time by which strict runs must have ended, unless the member's hold is renewed. If a member has `failover` on a
     /// store, its driver sends this just before each [`Input::Contact`], and reads it after the lease.

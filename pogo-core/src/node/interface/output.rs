@@ -104,7 +104,6 @@ pub enum Output {
         run: RunId,
     },
     /// The shard that has just been started may have crashed a member, so its entities must stand trial.
-    #[doc(hidden)]
     ShardSuspected {
         /// The shard's id.
         child: ChildId,
@@ -160,7 +159,6 @@ pub enum Output {
         grace: std::time::Duration,
     },
     /// Notify a run that it continues with another grace period.
-    #[doc(hidden)]
     GraceChanged {
         /// The child's id.
         child: ChildId,

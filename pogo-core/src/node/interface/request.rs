@@ -43,7 +43,6 @@ pub enum Request {
         spec: Option<std::sync::Arc<ChildSpec>>,
     },
     /// A step of `Supervisor::apply`.
-    #[doc(hidden)]
     List(crate::node::ListRequest),
     /// Stops placing new children on a member. The reply is [`Reply::Member`].
     Cordon(MemberName),
@@ -62,16 +61,12 @@ pub enum Request {
     },
     /// Pauses a child for the replacement with this number, unless it is paused. The pause expires. The reply is
     /// [`Reply::Restarted`].
-    #[doc(hidden)]
     Hold(ChildId, NonZeroU32),
     /// Resumes a child if the replacement with this number has paused it. The reply is [`Reply::Restarted`].
-    #[doc(hidden)]
     Release(ChildId, NonZeroU32),
     /// Asks the peers that run this kind to echo a barrier. The reply is [`Reply::Member`], and does not wait for them.
-    #[doc(hidden)]
     Barrier(crate::id::Kind),
     /// Restarts a singleton or entity in this mode, with its current spec. The reply is [`Reply::Restarted`].
-    #[doc(hidden)]
     SwitchMode(ChildId, crate::spec::Exclusivity),
 }
 
@@ -117,7 +112,7 @@ pub enum Reply {
 #[non_exhaustive]
 #[expect(
     clippy::large_enum_variant,
-    reason = "boxing would break the public API, and values are short-lived"
+    reason = "values are short-lived, and callers match on the variants"
 )]
 pub enum Started {
     /// The backend has stored or replicated the spec, so the child survives the loss of this

@@ -27,7 +27,6 @@ impl Inspect<'_> {
 
     /// Returns the write that lets the local instance of a child start empty, if it waits for a missing checkpoint.
     /// This is for drivers without a supervisor, which has `choose_state` instead.
-    #[doc(hidden)]
     pub fn start_empty(&self, id: &ChildId) -> Option<Put> {
         let child = self.node().children.get(id)?;
         let local = child

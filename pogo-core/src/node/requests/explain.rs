@@ -36,7 +36,6 @@ impl Inspect<'_> {
     }
 
     /// Returns the sum of the costs of the children on this member.
-    #[doc(hidden)]
     pub fn local_cost(&self) -> u64 {
         let instances = self.node().children.local().filter_map(|(_, child)| child.local());
         let held = instances.filter(|local| local.is_instance());
@@ -44,7 +43,6 @@ impl Inspect<'_> {
     }
 
     /// Returns how many children wait for their turn to start on this member (R52).
-    #[doc(hidden)]
     pub fn waiting_starts(&self) -> usize {
         self.node().start_limits.waiting()
     }

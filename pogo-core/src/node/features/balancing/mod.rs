@@ -17,7 +17,6 @@ impl Inspect<'_> {
     }
 
     /// Returns the load that the load bound counts for each member. The result is empty without a bound.
-    #[doc(hidden)]
     pub fn member_loads(&self) -> BTreeMap<MemberName, usize> {
         let balance = self.node().balance();
         let ids = self.node().members.iter().map(|member| &member.info.id);
@@ -25,7 +24,6 @@ impl Inspect<'_> {
     }
 
     /// Returns the process to which this member has released a child. The simulator uses this.
-    #[doc(hidden)]
     pub fn released_to(&self, id: &ChildId) -> Option<BootId> {
         self.node().children.get(id)?.local_release()
     }

@@ -207,7 +207,6 @@ fn advance_trial(node: &mut Node) {
 impl Inspect<'_> {
     /// Returns whether this member is confirming a verdict or retrying its rejections, or may retry them until `time`, which is
     /// at most 10 s ahead.
-    #[doc(hidden)]
     pub fn retries_by(self, time: Timestamp) -> bool {
         let node = self.node();
         let is_unscheduled = || relocation::candidates(node).next().is_some();

@@ -81,7 +81,6 @@ pub fn state_json(record: &Record) -> Option<bytes::Bytes> {
 
 impl Inspect<'_> {
     /// Returns the backend's capabilities if the local copy of the cluster state is being updated.
-    #[doc(hidden)]
     pub fn capabilities_if_synced(self) -> Option<Capabilities> {
         let session = &self.node().session;
         session
@@ -91,7 +90,6 @@ impl Inspect<'_> {
     }
 
     /// Returns whether any member has an instance of the child.
-    #[doc(hidden)]
     pub fn is_held(self, id: &ChildId) -> bool {
         self.node().children.get(id).is_some_and(Child::has_instance)
     }
