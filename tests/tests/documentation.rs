@@ -19,6 +19,7 @@ const PAGES: &[&str] = &[
     "pogo/README.md",
     "pogo-sim/MUTANTS.md",
     "pogo-sim/SCENARIOS.md",
+    "tests/stored-data/README.md",
 ];
 
 fn root() -> PathBuf {

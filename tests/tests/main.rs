@@ -39,6 +39,8 @@ mod runtime_layers;
 #[cfg(test)]
 mod scale;
 #[cfg(test)]
+mod stored_data;
+#[cfg(test)]
 mod strict;
 #[cfg(test)]
 #[cfg(target_os = "linux")]

@@ -107,6 +107,8 @@ mod stamps;
 #[cfg(test)]
 mod state_summaries;
 #[cfg(test)]
+mod stored_data;
+#[cfg(test)]
 mod strict;
 #[cfg(test)]
 mod supervisors;

@@ -39,6 +39,11 @@ impl EtcdServer {
         self.admin_with_input(&["put", key], value).await;
     }
 
+    /// Runs requests such as `put "KEY" "VALUE"`, one on each line, in one transaction.
+    pub(crate) async fn load(&self, requests: &str) {
+        self.admin_with_input(&["txn"], format!("\n{requests}\n\n").as_bytes()).await;
+    }
+
     async fn admin_with_input(&self, args: &[&str], input: &[u8]) {
         let command = self.etcdctl_command(args);
         self.machine.write("input", input);

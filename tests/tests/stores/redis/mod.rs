@@ -213,6 +213,17 @@ impl RedisServer {
         self.redis_cli(args).await.unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
+    /// Runs the commands of `script`, which has one on each line. The server must not use TLS.
+    pub(crate) async fn load(&self, script: &str) {
+        let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
+        self.machine.write("script", script.as_bytes());
+        let command = format!("redis-cli -p {} <{}", address.port(), self.machine.path("script"));
+
+        let replies = self.machine.run(&["sh".to_owned(), "-c".to_owned(), command]).await;
+        let replies = replies.unwrap_or_else(|error| panic!("{error}"));
+        assert!(!replies.contains("ERR") && !replies.contains("Invalid"), "{replies}");
+    }
+
     /// Returns the number of entries in the stream `log`.
     pub(crate) async fn length(&self, log: &str) -> u64 {
         self.admin(&["xlen", log]).await.parse().expect("valid number")
