@@ -89,7 +89,7 @@ soak tier only:
   upgrade     a cluster of the last release is upgraded and rolled back, on every backend
   mutants     the simulator and the backend tests detect every mutant
   msrv        every target compiles with the minimum supported Rust version
-  semver      the public API is compatible with the last release
+  semver      the last release's examples and the code of its manual still work
   platforms   clippy for macOS and Windows
   deny        the licences and sources of all dependencies are allowed by deny.toml
   workflows   actionlint on the GitHub Actions workflows
@@ -117,7 +117,7 @@ environment:
   POGO_INCREMENTAL=1          build incrementally and with line numbers: slower and larger at first, but faster after an edit
   POGO_FIRST_SEED=N           start the random tests at this seed (default: 0; for `search`, a new one)
   POGO_SEARCH_MINUTES=N       for `search`: how long the simulator runs (default: 10)
-  POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against an older release
+  POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against the last release
   POGO_SCHEMA_1_MEMBER=PATH   the same for 0.6.0, whose PostgreSQL schema that stage migrates
   POGO_KUBECONFIG=PATH        for `kubernetes`: use this cluster instead of starting a private one
   POGO_LOAD_IMAGE=COMMAND     loads the image archive in its last argument into that cluster

@@ -53,7 +53,7 @@ REQUIREMENTS=(
     "script(1)|command -v script|install_package bsdutils|containers"
     "Rust $MINIMUM_RUST|find_toolchain $MINIMUM_RUST|install_toolchain $MINIMUM_RUST|msrv"
     "Rust for macOS and Windows|find_toolchain $CROSS_RUST $MACOS $WINDOWS|install_toolchain $CROSS_RUST $MACOS $WINDOWS|platforms"
-    "cargo-semver-checks|semver_checks --version|install_semver_checks 0.51.0|semver"
+    "patch|command -v patch|install_package patch|semver"
     "cargo-deny|conda_tool cargo-deny --version|install_conda_tool cargo-deny 0.19.0|deny"
     "actionlint|conda_tool actionlint --version|install_conda_tool actionlint 1.7.12|workflows"
     "mdBook|conda_tool mdbook --version|install_conda_tool mdbook 0.5.2|book"
@@ -178,14 +178,6 @@ conda_tool() {
 # Installs version $2 of the conda-forge package $1.
 install_conda_tool() {
     install_from_conda "$TARGET/tools/$1" "$1=$2"
-}
-
-semver_checks() {
-    "$TARGET/tools/cargo-semver-checks/bin/cargo-semver-checks" semver-checks "$@"
-}
-
-install_semver_checks() {
-    cargo install --locked --root "$TARGET/tools/cargo-semver-checks" --version "$1" cargo-semver-checks
 }
 
 # Prints the directory of a toolchain that has Rust version $1, clippy, and the standard libraries for the targets $2...
