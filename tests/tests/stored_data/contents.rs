@@ -10,11 +10,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use pogo::{
-    Builder, Status,
-    prelude::*,
-    snapshot::{ClusterSnapshot, RestoreOptions},
-};
+use pogo::{Builder, Status, prelude::*};
 use pogo_test_support::wait::eventually;
 use serde_json::{Value, json};
 
@@ -52,11 +48,6 @@ pub(crate) async fn start(fixture: &str, url: &str) -> Supervisor {
     let member = builder.name("a").backend(url).start().await.unwrap();
     member.ready().await.unwrap();
     member
-}
-
-pub(crate) async fn restore(member: &Supervisor, fixture: &str) {
-    let snapshot = ClusterSnapshot::from_bytes(&std::fs::read(path(fixture)).unwrap()).unwrap();
-    member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| {}).await.unwrap();
 }
 
 /// Checks that `member` has everything that was stored in `fixture`, and continues the pending work.

@@ -4,7 +4,9 @@ mod contents;
 
 use std::fs;
 
-use self::contents::{assert_complete, parts, path, restore, start};
+use pogo::snapshot::{ClusterSnapshot, RestoreOptions};
+
+use self::contents::{assert_complete, parts, path, start};
 
 async fn open_directory(fixture: &str) {
     let copy = tempfile::tempdir().unwrap();
@@ -24,7 +26,8 @@ async fn open_directory(fixture: &str) {
 
 async fn open_snapshot(fixture: &str) {
     let member = start(fixture, &format!("memory://{}", fixture.replace(['/', '.'], "-"))).await;
-    restore(&member, fixture).await;
+    let snapshot = ClusterSnapshot::from_bytes(&fs::read(path(fixture)).unwrap()).unwrap();
+    member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| {}).await.unwrap();
 
     assert_complete(&member, fixture).await;
     member.shutdown().await;

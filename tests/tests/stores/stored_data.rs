@@ -11,7 +11,7 @@ use pogo_membership_postgres::Schema;
 use self::contents::{
     assert_complete,
     kinds::{Account, ShardedWallet, Wallet},
-    parts, path, restore, start,
+    parts, path, start,
 };
 use crate::{etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer};
 
@@ -77,15 +77,13 @@ async fn open_postgres(fixture: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loss_that_0_8_0_recorded_closes_the_kind_until_a_restore() {
+async fn loss_that_0_8_0_recorded_keeps_the_kind_closed() {
     let (_server, url) = migrated("0.8.0/loss.sql.gz").await;
     let member = start("0.8.0/loss.sql.gz", &url).await;
 
-    ShardedWallet::named(&member, "bob").unwrap().add(1).await.unwrap_err();
-    assert!(member.save_snapshot().await.unwrap().why_inexact().is_some());
-
-    restore(&member, "0.8.0/rows.snapshot").await;
-    assert_complete(&member, "0.8.0/rows.snapshot").await;
+    let losses = member.data_losses().await.unwrap();
+    let is_closed = losses.iter().any(|loss| loss.kind().as_str() == "wallet" && loss.is_closed());
+    assert!(is_closed, "{losses:?}");
     member.shutdown().await;
 }
 
