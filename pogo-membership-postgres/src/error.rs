@@ -227,7 +227,7 @@ fn handshake_remedy(error: &str) -> Option<&'static str> {
         ),
         (
             &["does not support TLS"],
-            "`sslmode` or PGSSLMODE requires it: set `ssl = on` on the server, or `sslmode=disable` in the URL",
+            "`sslmode`, a certificate file or their variables require it: set `ssl = on` on the server, or `sslmode=disable` in the URL",
         ),
         (
             &["did not use channel binding"],

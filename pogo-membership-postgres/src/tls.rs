@@ -72,9 +72,8 @@ impl TlsUrl {
             }
         }
 
-        let alias = url.choice("ssl", &[("true", Mode::Require)])?;
-        let mode = url.choice("sslmode", MODES)?.or(alias);
         let root = url.take(NAMES.ca).filter(|path| !path.is_empty());
+        let mode = take_mode(url, root.is_some())?;
         let (mode, ca) = if uses_tcp { trust(mode, root)? } else { (Mode::Disable, None) };
 
         let binding = url.choice("channel_binding", BINDINGS)?.unwrap_or(ChannelBinding::Prefer);
@@ -109,11 +108,32 @@ impl TlsUrl {
     }
 }
 
+/// Returns whether `value` is an `sslmode` that allows a connection without TLS.
+pub(crate) fn allows_plain_text(value: &str) -> bool {
+    MODES.iter().any(|(name, mode)| *mode < Mode::Require && name.eq_ignore_ascii_case(value))
+}
+
+/// Extracts `sslmode`. Without it, the mode is the weakest one in which the given certificates protect the connection.
+fn take_mode(url: &mut BackendUrl, has_ca: bool) -> Result<Mode, BackendError> {
+    let requires_tls = url.choice("ssl", &[("true", ())])?.is_some();
+    let has_identity = url.clone().take(NAMES.cert).is_some();
+
+    match url.choice("sslmode", MODES)? {
+        Some(mode) if requires_tls && mode < Mode::Require => {
+            Err(setting("`ssl=true` contradicts `sslmode`: remove one of them"))
+        }
+        Some(mode) => Ok(mode),
+        None if has_ca => Ok(Mode::VerifyFull),
+        None if requires_tls || has_identity => Ok(Mode::Require),
+        None => Ok(Mode::Prefer),
+    }
+}
+
 /// Returns the effective mode, and the file of the trusted certificates.
-fn trust(mode: Option<Mode>, root: Option<String>) -> Result<(Mode, Option<String>), BackendError> {
+fn trust(mode: Mode, root: Option<String>) -> Result<(Mode, Option<String>), BackendError> {
     if root.as_deref() == Some("system") {
         // Anyone can get a certificate from a public authority, so the name must be checked too.
-        if mode.is_some_and(|mode| mode != Mode::VerifyFull) {
+        if mode != Mode::VerifyFull {
             return Err(BackendError::setting(
                 NAME,
                 "`sslrootcert=system` needs `sslmode=verify-full`",
@@ -122,7 +142,6 @@ fn trust(mode: Option<Mode>, root: Option<String>) -> Result<(Mode, Option<Strin
         return Ok((Mode::VerifyFull, None));
     }
 
-    let mode = mode.unwrap_or(Mode::Prefer);
     let default_root = || {
         let file = env::home_dir()?.join(".postgresql/root.crt");
         (mode >= Mode::Require && file.is_file()).then(|| file.display().to_string())

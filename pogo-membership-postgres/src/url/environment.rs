@@ -7,6 +7,7 @@ use super::Parts;
 use crate::{
     address::{DEFAULT_PORT, written_port},
     error::setting,
+    tls::allows_plain_text,
 };
 
 /// Returns the value of an environment variable, unless it is empty.
@@ -83,6 +84,14 @@ impl Completed {
                 });
             }
         }
+
+        // A variable must not turn off a certificate that the URL names.
+        let has_certificate = ["sslrootcert", "sslcert"]
+            .into_iter()
+            .any(|parameter| written.clone().take(parameter).is_some_and(|file| !file.is_empty()));
+        inherited.retain(|Inherited { parameter, value, .. }| {
+            !(has_certificate && *parameter == "sslmode" && allows_plain_text(value))
+        });
 
         let encode_pair = |Inherited { parameter, value, .. }: &Inherited| {
             format!("{parameter}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))

@@ -32,7 +32,8 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// to the user's name. All parameters are optional. The password and TLS files are read again for each connection.
 ///
 /// libpq's environment variables, such as `PGHOST` and `PGSSLMODE`, supply defaults. If the URL has a host, it is an error
-/// for `PGPORT`, `PGHOSTADDR` or `PGDATABASE` to change its destination. Of libpq's default files, only `root.crt` is read.
+/// for `PGPORT`, `PGHOSTADDR` or `PGDATABASE` to change its destination. If the URL names a certificate file, `PGSSLMODE`
+/// cannot allow plain text. Of libpq's default files, only `root.crt` is read.
 ///
 /// | Parameter | Meaning |
 /// |---|---|
@@ -44,7 +45,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `accept_lost_rows=yes` | Allows sharded kinds without `lossless=yes`. They keep running after a failover that loses writes, and the status reports the loss |
 /// | `ttl=15s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `password_file=FILE` | A file with only the password. Defaults to the password before `@`, then `POGO_POSTGRES_PASSWORD`, then `PGPASSWORD` |
-/// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
+/// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. The mode defaults to `verify-full` with `sslrootcert`, to `require` with only `sslcert`, and otherwise to `prefer`. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
 /// | `sslcert`, `sslkey`, `sslnegotiation`, `channel_binding` | As in libpq |
 /// | `host`, `hostaddr`, `port`, `user`, `dbname`, `options`, `application_name`, `fallback_application_name` | As in libpq. A host can be the directory of a Unix socket |
 /// | `target_session_attrs` | Must allow the primary |
@@ -199,6 +200,7 @@ fn login(
 mod tests {
     use pogo_core::membership::Guarantee;
     use pogo_net::tls::client::Verification;
+    use tokio_postgres::config::SslMode;
 
     use super::*;
 
@@ -289,6 +291,30 @@ mod tests {
     }
 
     #[test]
+    fn certificate_without_a_mode_never_allows_plain_text() {
+        const FILE: &str = "Cargo.toml";
+        const VERIFIED: (SslMode, Verification) = (SslMode::Require, Verification::Full);
+
+        for (query, variable, expected) in [
+            ("sslrootcert=Cargo.toml", ("", ""), VERIFIED),
+            ("ca=Cargo.toml&ssl=true", ("", ""), VERIFIED),
+            ("", ("PGSSLROOTCERT", FILE), VERIFIED),
+            ("ca=Cargo.toml", ("PGSSLMODE", "prefer"), VERIFIED),
+            ("ca=Cargo.toml", ("PGSSLMODE", "verify-ca"), (SslMode::Require, Verification::Issuer)),
+            ("sslmode=disable", ("PGSSLROOTCERT", FILE), (SslMode::Disable, Verification::None)),
+            ("sslrootcert=", ("PGSSLROOTCERT", FILE), (SslMode::Prefer, Verification::None)),
+        ] {
+            let environment = |name: &str| (name == variable.0).then(|| variable.1.to_owned());
+            let config = parse_in(&format!("postgres://u@a?{query}"), &environment).unwrap().config;
+            let actual = (config.client.get_ssl_mode(), config.tls.verification);
+            assert_eq!(actual, expected, "{query} {variable:?}");
+        }
+
+        let config = parsed("postgres://u@a?sslcert=Cargo.toml&sslkey=Cargo.toml");
+        assert_eq!(config.client.get_ssl_mode(), SslMode::Require);
+    }
+
+    #[test]
     fn claims_are_linearizable_only_if_failovers_are_declared_lossless() {
         let claims = |url| PostgresOnly::open(url).unwrap().membership.capabilities().claims;
         assert_eq!(claims("postgres://u@a"), Guarantee::BestEffort);
@@ -307,6 +333,7 @@ mod tests {
             ("postgres://u@a?target_session_attrs=standby", "read-write"),
             ("postgres://u@a?schema=a%22b", "lowercase"),
             ("postgres://u@a?sslmode=require&sslrootcert=system", "verify-full"),
+            ("postgres://u@a?ssl=true&sslmode=prefer", "contradicts"),
             ("postgres://u@a?sslrootcert=missing", "cannot read `sslrootcert`"),
             ("postgres://u@a?sslcert=Cargo.toml", "`sslkey`"),
             ("postgres://u@a?ca=x", "cannot read `sslrootcert`"),
