@@ -242,25 +242,9 @@ fn replicas(url: &mut BackendUrl) -> Result<u16, BackendError> {
         .map_err(|_invalid| setting(url.scheme(), why))
 }
 
-/// Returns whether `url` has a fragment. A `#` may be part of a password, a file name or a member name.
-fn has_fragment(url: &str) -> bool {
-    let url = BackendUrl::plain(url);
-    let (address, query) = url.split_once('?').unwrap_or((url, ""));
-    let mut parameters = query.split('&').filter_map(|pair| pair.split_once('='));
-    address.rsplit('@').next().is_some_and(|location| location.contains('#'))
-        || parameters.any(|(name, value)| name.trim() == "cluster" && value.contains('#'))
-        || query.ends_with("#insecure")
-}
-
 fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     let mut url = BackendUrl::parse(text)?;
     let scheme = url.scheme().to_owned();
-    if has_fragment(text) {
-        let why = "a fragment (`#...`) is not supported: write `verify=no` instead of `#insecure`, \
-                   or `%23` for a `#` in a name";
-        return Err(setting(&scheme, why));
-    }
-
     let servers = servers(&scheme, url.take("master").as_deref())?;
     let original = url.clone();
     let rest = original.rest();

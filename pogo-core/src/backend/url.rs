@@ -1,8 +1,8 @@
 //! Parsing of backend URLs: `SCHEME://REST?PARAMETER=VALUE&...`.
 //!
-//! Unknown and duplicate parameters are rejected, to catch typos. Unlike in a web URL, `REST` may
-//! be a list of hosts or a multiaddress. White space and quotes around the URL or a value are
-//! ignored.
+//! No parameter is dropped silently: unknown and duplicate ones are rejected, and so are those
+//! behind a wrong separator. Unlike in a web URL, `REST` may be a list of hosts or a multiaddress.
+//! White space and quotes around the URL or a value are ignored.
 
 use std::{collections::BTreeMap, fmt, io, path::Path, time::Duration};
 
@@ -10,6 +10,9 @@ use percent_encoding::percent_decode_str;
 
 use super::{BackendError, Naming, user_input};
 use crate::id::MemberName;
+
+const FRAGMENT: &str =
+    "a fragment (`#...`) is not supported: remove it, or write `%23` for a `#` in a name";
 
 /// A parsed backend URL. `Debug` omits the address and parameter values, which may contain secrets.
 ///
@@ -40,7 +43,8 @@ impl BackendUrl {
     /// ignored, unless they are percent-encoded.
     ///
     /// # Errors
-    /// Returns [`BackendError::Malformed`] on a syntax error.
+    /// Returns [`BackendError::Malformed`] on a syntax error. That includes a fragment, and a
+    /// parameter behind a wrong separator, such as a second `?`.
     pub fn parse(url: &str) -> Result<Self, BackendError> {
         let (scheme, tail) = Self::plain(url)
             .split_once("://")
@@ -58,18 +62,31 @@ impl BackendUrl {
                  `rediss://HOST:PORT?password_file=FILE`",
             ));
         }
+        // A Redis client would skip the verification of certificates.
+        if tail.ends_with("#insecure") {
+            return Err(malformed(
+                "a fragment is not supported: on Redis, write `verify=no` instead of `#insecure`",
+            ));
+        }
+        check_location(rest)?;
+
         let may_split_password = query.contains('@');
         let mut parameters = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.trim().is_empty()) {
             let (name, value) =
                 pair.split_once('=').ok_or_else(|| malformed("a parameter has no `=`"))?;
             let name = percent_decode(Self::plain(name))?;
-            let value = percent_decode(Self::plain(value))?;
-            if parameters.insert(name.clone(), value).is_some() {
-                let name = if may_split_password { "***" } else { &name };
-                return Err(malformed(&format!("parameter {name:?} is given twice")));
+            let shown = if may_split_password { "***" } else { &name };
+            check_value(shown, value)?;
+            if name == "cluster" && value.contains('#') {
+                return Err(malformed(FRAGMENT));
+            }
+
+            if parameters.insert(name.clone(), percent_decode(Self::plain(value))?).is_some() {
+                return Err(malformed(&format!("parameter {shown:?} is given twice")));
             }
         }
+
         let scheme = scheme.to_ascii_lowercase();
         let rest = rest.trim().to_owned();
         Ok(Self { scheme, rest, parameters, known: Vec::new(), may_split_password })
@@ -284,6 +301,40 @@ pub fn percent_decode(text: &str) -> Result<String, BackendError> {
         .map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
 }
 
+/// Fails if a parameter or a fragment would become part of the address or the path. A password may contain any separator.
+fn check_location(rest: &str) -> Result<(), BackendError> {
+    let location = rest.rsplit_once('@').map_or(rest, |(_, location)| location);
+    if location.contains('#') {
+        return Err(malformed(FRAGMENT));
+    }
+
+    separator_before_parameter(location, &['&', ';']).map_or(Ok(()), |separator| {
+        Err(malformed(&format!(
+            "the first parameter follows `{separator}`: write `?` there, or `%{:02X}` if it is part of a name",
+            u32::from(separator)
+        )))
+    })
+}
+
+/// Fails if the value of the parameter `name` would swallow another parameter.
+///
+/// The separator is not corrected, because that could move the member to another cluster than its running peers.
+fn check_value(name: &str, value: &str) -> Result<(), BackendError> {
+    separator_before_parameter(value, &['?', ';', '#']).map_or(Ok(()), |separator| {
+        Err(malformed(&format!(
+            "the parameter after {name:?} follows `{separator}`, so it would have no effect: write `&` there, or \
+             `%{:02X}` if it is part of the value",
+            u32::from(separator)
+        )))
+    })
+}
+
+/// Returns the last of `separators` in `text` that precedes a `=`.
+fn separator_before_parameter(text: &str, separators: &[char]) -> Option<char> {
+    let (before, _) = text.rsplit_once('=')?;
+    before.chars().rfind(|character| separators.contains(character))
+}
+
 /// Returns whether `rest` looks like `HOST:PORT,password=...`.
 fn has_password_option(rest: &str) -> bool {
     let mut options = rest.split([',', ';', '&', ' ']).skip(1).filter_map(|it| it.split_once('='));
@@ -363,6 +414,37 @@ mod tests {
         {
             assert!(matches!(BackendUrl::parse(url), Err(BackendError::Malformed { .. })), "{url}");
         }
+    }
+
+    #[test]
+    fn parameter_behind_a_wrong_separator_is_refused_with_the_remedy() {
+        for (url, remedy) in [
+            ("x://a?pool=1?cluster=staging&name=b", "after \"pool\" follows `?`"),
+            ("x://a?b=1&pool=?cluster=staging", "write `&` there, or `%3F`"),
+            ("x://a?options=-c a=b?cluster=staging", "write `&`"),
+            ("x://a?pool=1;cluster=staging", "write `&` there, or `%3B`"),
+            ("x://a?pool=1#cluster=staging", "write `&` there, or `%23`"),
+            ("x://a/shop&ttl=5s", "write `?` there, or `%26`"),
+            ("x://u:s3cret@a/shop;ttl=5s?name=b", "write `?`"),
+            ("x://a/shop # staging", "`%23`"),
+            ("x://a?cluster=shop#1", "`%23`"),
+            ("x://u:?s3cret=1?s3cret=2@a", "after \"***\""),
+            ("x://a?password=?s3cret=", "after \"password\""),
+        ] {
+            let error = BackendUrl::parse(url).unwrap_err().to_string();
+            assert!(error.contains(remedy) && !error.contains("s3cret"), "{url}: {error}");
+        }
+    }
+
+    #[test]
+    fn separators_are_allowed_if_they_hide_no_parameter() {
+        let url = "x://u:a&b=c;d=#@h/s%231?file=a=b?.pem&name=b#1;2&value=a%3Fb=c";
+        let mut url = BackendUrl::parse(url).unwrap();
+
+        assert_eq!(url.rest(), "u:a&b=c;d=#@h/s%231");
+        assert_eq!(url.take("file").as_deref(), Some("a=b?.pem"));
+        assert_eq!(url.take("name").as_deref(), Some("b#1;2"));
+        assert_eq!(url.take("value").as_deref(), Some("a?b=c"));
     }
 
     #[test]

@@ -73,11 +73,19 @@ async fn pogo(api: &str, arguments: &str) -> String {
     output(command).await.unwrap()
 }
 
+/// Returns the value of the shell word `url`, after the guide's line that prepares it.
+async fn expand(url: &str, database: &str) -> String {
+    let preparation = PAGE.lines().find(|line| line.starts_with("case $DATABASE_URL")).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("{preparation}\necho {url}")]).env("DATABASE_URL", database);
+    output(shell).await.unwrap()
+}
+
 /// Starts the member of a line `LISTEN=ADDRESS cargo run -- "URL"`, and waits until it is ready.
 async fn start_member(line: &str, database: &str) -> Process {
     let (address, url) = line.split_once(" cargo run -- ").unwrap();
     let mut command = std::process::Command::new(program("examples/shop"));
-    command.arg(url.trim_matches('"').replace("$DATABASE_URL", database));
+    command.arg(expand(url, database).await);
     let member = Process::spawn(command.env("LISTEN", address).env("DATABASE_URL", database));
 
     responds(&format!("{address}/pogo/readyz/rollout"), "ready").await;
@@ -98,11 +106,11 @@ async fn shop_works_as_the_guide_describes() {
     server.sql(&format!("SET ROLE shop; {MIGRATION}")).await;
 
     let mut members = Vec::new();
-    for (line, _) in commands(&page, "LISTEN=") {
-        members.push(start_member(line, &database).await);
+    for ((line, _), query) in commands(&page, "LISTEN=").into_iter().zip(["", "?sslmode=disable"]) {
+        members.push(start_member(line, &format!("{database}{query}")).await);
     }
 
-    let (currencies, _) = commands(&page, "psql $DATABASE_URL -c ")[0];
+    let (currencies, _) = commands(&page, "psql \"$DATABASE_URL\" -c ")[0];
     server.sql(currencies.trim_matches('"')).await;
     shows(&server, "SELECT count(*) FROM rates WHERE rate > 0 AND token > 0", "2").await;
 
