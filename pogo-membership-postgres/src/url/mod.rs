@@ -15,7 +15,7 @@ use pogo_net::calls::CallsUrl;
 
 use self::environment::{Completed, Environment};
 use crate::{
-    DEFAULT_CLUSTER, NAME, address::take_addresses, config::PostgresConfig, error::setting,
+    DEFAULT_CLUSTER, NAME, Schema, address::take_addresses, config::PostgresConfig, error::setting,
     membership::PostgresMembership, tls::TlsUrl,
 };
 
@@ -38,7 +38,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `cluster=NAME` | Cluster name. Defaults to `pogo` |
-/// | `schema=NAME` | The [`Schema`](crate::Schema). Defaults to `pogo` |
+/// | `schema=NAME` | The [`Schema`]. Defaults to `pogo`. If `options` sets a `search_path`, either this or `cluster` is required |
 /// | `new=yes` | Creates a missing schema, and initializes the fencing token epoch (first start only) |
 /// | `lossless=yes` | Declares that no failover loses a commit, which makes claims linearizable |
 /// | `accept_best_effort_claims=yes` | Allows strict children without `lossless=yes` |
@@ -137,8 +137,7 @@ fn read(
     let user = url.take("user");
     let password_file = url.take("password_file");
 
-    let cluster = ClusterName::new(url.take("cluster").as_deref().unwrap_or(DEFAULT_CLUSTER))?;
-    let schema = url.take("schema").map(|name| name.parse()).transpose()?.unwrap_or_default();
+    let (schema, cluster) = take_location(&mut url, client.get_options())?;
     let (name, naming) = url.member()?;
     let ttl = url.seconds("ttl")?.unwrap_or(DEFAULT_TTL);
     let is_new_store = url.choice("new", &[("yes", ())])?.is_some();
@@ -168,6 +167,33 @@ fn read(
         calls: calls.read(NAME)?,
     };
     Ok(UrlSettings { config, cluster, name, naming })
+}
+
+/// Extracts the schema and the cluster.
+///
+/// A `search_path` often separates environments, but Pogo qualifies all names. Following it would move an existing cluster, so the
+/// URL must say which one it means.
+fn take_location(
+    url: &mut BackendUrl,
+    options: Option<&str>,
+) -> Result<(Schema, ClusterName), BackendError> {
+    let schema = url.take("schema");
+    let cluster = url.take("cluster");
+
+    if schema.is_none() && cluster.is_none() && options.is_some_and(sets_search_path) {
+        return Err(setting(
+            "`options` sets `search_path`, which does not separate Pogo's clusters: add `cluster=NAME` or `schema=NAME` \
+             to give this environment its own, or `schema=pogo` to stay in the cluster that this URL has used so far",
+        ));
+    }
+
+    let schema = schema.map(|name| name.parse()).transpose()?.unwrap_or_default();
+    Ok((schema, ClusterName::new(cluster.as_deref().unwrap_or(DEFAULT_CLUSTER))?))
+}
+
+/// The server removes backslashes, ignores the case of a setting's name, and reads `-` in it as `_`.
+fn sets_search_path(options: &str) -> bool {
+    options.to_ascii_lowercase().replace('\\', "").replace('-', "_").contains("search_path=")
 }
 
 /// Combines the text before `@`, the login parameters and the environment.
@@ -253,6 +279,27 @@ mod tests {
             assert_eq!(config.addresses[0].to_string(), "a:5432");
             assert_eq!(config.client.get_dbname().unwrap_or("u"), "u");
         }
+    }
+
+    #[test]
+    fn search_path_needs_an_explicit_schema_or_cluster() {
+        for options in [
+            "-c%20search_path%3Dstaging",
+            "-csearch_path=staging,public",
+            "-c jit=off --Search-Path=staging",
+            "-c search\\_path=staging",
+        ] {
+            let url = format!("postgres://u@a?options={options}");
+            assert!(error(&url).contains("`schema=pogo`"), "{url}");
+
+            for choice in ["schema=pogo", "cluster=staging"] {
+                assert_eq!(parsed(&format!("{url}&{choice}")).schema, Schema::default());
+            }
+        }
+
+        let environment = |name: &str| (name == "PGOPTIONS").then(|| "-csearch_path=a".to_owned());
+        let error = parse_in("postgres://u@a", &environment).unwrap_err().to_string();
+        assert!(error.contains("`search_path`") && error.contains("from PGOPTIONS"), "{error}");
     }
 
     #[test]
