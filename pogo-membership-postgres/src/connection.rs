@@ -7,6 +7,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
+    id::Scope,
     membership::{Durability, MembershipError},
     shell::Advice,
     store::log_store::{Caller, StoreError, session_id},
@@ -87,10 +88,7 @@ impl Connection {
             schema_version = Schema::VERSION;
         }
 
-        let name = store.scope.as_ref().map(pogo_core::id::Scope::as_str);
-        let reply = control
-            .call("attach_v1", &[&store.cluster.as_str(), &name, &millis(config.ttl)])
-            .await?;
+        let reply = call_attach(&control, store).await?;
         let scope: Option<i32> = reply.get("out_scope")?;
         store.has_attached.store(true, Ordering::Relaxed);
 
@@ -177,6 +175,20 @@ pub(crate) fn combined(errors: Vec<MembershipError>) -> MembershipError {
     }
     reasons.sort();
     MembershipError::Unavailable { backend: NAME, reason: reasons.join("; ") }
+}
+
+/// A denial may come from a policy on an application's table. The call is then repeated after a repair of that check.
+async fn call_attach(lane: &Lane, store: &Store) -> Result<Reply, StoreError> {
+    let scope = store.scope.as_ref().map(Scope::as_str);
+    let arguments: &[&dyn Argument] = &[&store.cluster.as_str(), &scope, &millis(store.config.ttl)];
+
+    match lane.call("attach_v1", arguments).await {
+        Err(failure) if matches!(failure.error, MembershipError::Denied { .. }) => {
+            lane.run_script(&store.config.schema.repair()).await?;
+            lane.call("attach_v1", arguments).await
+        }
+        result => result,
+    }
 }
 
 async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {

@@ -5,6 +5,7 @@ use std::{error::Error as _, fmt::Write as _};
 use pogo_core::{
     backend::BackendError,
     membership::MembershipError,
+    shell::Advice,
     store::log_store::{ErrorKind, StoreError},
 };
 use tokio_postgres::{
@@ -12,7 +13,7 @@ use tokio_postgres::{
     error::{DbError, Severity},
 };
 
-use crate::{NAME, config::PostgresConfig};
+use crate::{NAME, config::PostgresConfig, schema::TABLES};
 
 pub(crate) const FULL: &str = "the server's disk is full: enlarge it, or delete other data. Running children \
     continue, but new ones cannot be started";
@@ -142,10 +143,17 @@ fn lacks_privilege(error: &DbError, config: &PostgresConfig) -> StoreError {
     // The server may translate its own message.
     let is_policy =
         error.routine() == Some("check_enable_rls") || message.contains("row-level security");
-    let reason = if is_policy {
+    let reason = if let Some(table) = foreign_table(message) {
+        let command = Advice::new("schema").option("--schema", schema).flag("--no-epoch");
         format!(
-            "user {user:?} must see every row ({message}): run `ALTER ROLE {role} BYPASSRLS`, or on version 3 of the \
-             schema, give it a policy with `USING (true)` and no restrictive one"
+            "an outdated routine of Pogo rejects the row security of the application's table {table}: keep that table's \
+             policies, and have the owner of Pogo's tables run the SQL that `{command}` prints"
+        )
+    } else if is_policy {
+        // The application may use the same role, so the remedy must not exempt it from other policies.
+        format!(
+            "user {user:?} must see every row of Pogo's tables ({message}): give that table a policy \
+             `TO {role} USING (true)`, and no restrictive one for this user"
         )
     } else {
         format!(
@@ -155,6 +163,13 @@ fn lacks_privilege(error: &DbError, config: &PostgresConfig) -> StoreError {
         )
     };
     StoreError::denied(NAME, reason)
+}
+
+/// Returns the table in an error of `check_policies_v3`, unless it is one of Pogo's.
+fn foreign_table(message: &str) -> Option<&str> {
+    let table = message.strip_prefix("row-level security can hide rows of the table ")?;
+    let name = table.rsplit('.').next()?;
+    TABLES.split(',').all(|own| own != name).then_some(table)
 }
 
 fn refused_login(code: &str, message: &str) -> Option<StoreError> {

@@ -59,6 +59,9 @@ const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
         ),
     },
 ];
+/// Pogo's tables. The schema may also have those of an application.
+pub(crate) const TABLES: &str = "clusters,scopes,counters,members,leases,departures,segments,claims,records,log,anchors,\
+    homes,row_epochs,entity_rows";
 /// This leaves room for a scope's id in the name of a notification channel.
 const MAX_NAME_BYTES: usize = 50;
 
@@ -103,14 +106,30 @@ impl Schema {
         });
         let clusters: Vec<_> = clusters.iter().copied().map(literal).collect();
 
-        include_str!("sql/migrate.sql")
+        let script = include_str!("sql/migrate.sql")
             .replace("{migrations}", &migrations.concat())
-            .replace("{settings}", include_str!("sql/settings.sql"))
-            .replace("\"pogo\"", &format!("\"{self}\""))
+            .replace("{repair}", include_str!("sql/repair.sql"))
+            .replace("{settings}", include_str!("sql/settings.sql"));
+        self.expand(&script).replace("{clusters}", &clusters.join(", "))
+    }
+
+    /// Moves SQL for the schema `pogo` to this one, and fills in its placeholders.
+    fn expand(&self, sql: &str) -> String {
+        sql.replace("\"pogo\"", &format!("\"{self}\""))
             .replace("pogo.", &format!("\"{self}\"."))
+            .replace("{tables}", TABLES)
             .replace("{version}", &Self::VERSION.to_string())
             .replace("{installed}", &self.installed_version())
-            .replace("{clusters}", &clusters.join(", "))
+    }
+
+    /// Returns the transaction that runs only `sql/repair.sql`, under the lock of migrations.
+    pub(crate) fn repair(&self) -> String {
+        self.expand(concat!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off;\n",
+            "DO $repair$ BEGIN PERFORM pg_advisory_xact_lock(x'706f676f'::bigint);\n",
+            include_str!("sql/repair.sql"),
+            "END $repair$"
+        ))
     }
 
     /// Returns an SQL expression for the installed version, which is 0 without a schema. It needs no privilege.

@@ -68,6 +68,7 @@ IF installed < {version} THEN
     CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT {version}';
 END IF;
 
+{repair}
 {settings}
 -- Initializes the fencing token epoch of each listed cluster that no member has joined yet, as `new=yes` does.
 DECLARE

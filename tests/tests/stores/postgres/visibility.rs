@@ -1,17 +1,18 @@
 //! Every request checks its server and sees every row, or else fails.
 
 use pogo_core::membership::MembershipError;
-use pogo_membership_postgres::Schema;
+use pogo_membership_postgres::{Schema, migrate};
 
 use super::{
-    PostgresServer,
+    CLUSTER, PostgresServer,
     access::assert_refused,
+    backend,
     migrations::start_with_second_version,
     quiet_member,
     rows::{change, execute, load, shard, write},
 };
 use crate::{
-    members::Member,
+    members::{Member, refusal},
     proxy::{Proxy, Target},
 };
 
@@ -77,7 +78,7 @@ async fn dump_on_version_2_checks_its_server_and_sees_every_row() {
 
     server.sql("ALTER TABLE pogo.entity_rows ENABLE ROW LEVEL SECURITY").await;
     let error = dump(&member).await.unwrap_err();
-    assert!(error.to_string().contains("BYPASSRLS"), "{error}");
+    assert!(error.to_string().contains("USING (true)"), "{error}");
 
     target.set(other.endpoint().parse().ok());
     let error = dump(&member).await.unwrap_err();
@@ -109,10 +110,67 @@ async fn requests_fail_if_a_policy_can_hide_a_row() {
 
         execute(&member, load(ADA, false)).await.expect_err(policies);
         dump(&member).await.expect_err(policies);
-        assert_refused(&server.url(""), "BYPASSRLS").await;
+        assert_refused(&server.url(""), "`TO \"shop\" USING (true)`").await;
     }
 
     server.sql("ALTER ROLE shop BYPASSRLS").await;
     let later = quiet_member(&server.endpoint(), "two").await;
     assert_eq!(dump(&later).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn policy_on_any_of_pogos_tables_is_noticed() {
+    let server = PostgresServer::start().await;
+    migrate(&server.url("")).await.unwrap();
+
+    let tables = server.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'pogo'").await;
+    for table in tables.lines() {
+        let check = format!(
+            "ALTER TABLE pogo.{table} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+             SET ROLE shop; SELECT pogo.check_policies_v3()"
+        );
+        let error = server.try_sql(&check).await.expect_err(table);
+        assert!(error.contains(&format!("the table pogo.{table}")), "{error}");
+    }
+}
+
+/// Installs the schema `public` as `owner`, with the unrepaired check, beside a table that isolates tenants.
+async fn start_beside_application(owner: &str) -> std::sync::Arc<PostgresServer> {
+    const REPAIR_CONDITION: &str = "prosrc LIKE '%pg_depend%'";
+    const APPLICATION: &str = "CREATE TABLE public.invoices (tenant text); \
+        ALTER TABLE public.invoices ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+        CREATE POLICY own ON public.invoices USING (tenant = current_setting('shop.tenant', true)); \
+        GRANT ALL ON ALL TABLES IN SCHEMA public TO shop";
+    let server = PostgresServer::start().await;
+
+    let migration = "public".parse::<Schema>().expect("a valid name").sql();
+    let unrepaired = migration.replace(REPAIR_CONDITION, "false");
+    server.sql(&format!("SET ROLE {owner}; {unrepaired} {APPLICATION}")).await;
+
+    let check = server.try_sql("SET ROLE shop; SELECT public.check_policies_v3()").await;
+    check.expect_err("the check should reject the application's table");
+    server
+}
+
+#[tokio::test]
+async fn member_repairs_a_check_that_rejects_the_policy_of_an_application() {
+    let server = start_beside_application("shop").await;
+
+    let member = Member::join(&backend(&server.url("schema=public")), CLUSTER, "one").await;
+
+    member.writes("key", "value").await;
+}
+
+#[tokio::test]
+async fn member_that_cannot_repair_the_check_asks_for_a_migration() {
+    let server = start_beside_application("postgres").await;
+    let url = server.url("schema=public");
+    migrate(&url).await.unwrap();
+
+    let error = refusal(&*backend(&url)).await.to_string();
+    assert!(error.contains("`pogo schema --schema public --no-epoch`"), "{error}");
+    assert!(!error.contains("BYPASSRLS") && !error.contains("USING (true)"), "{error}");
+
+    migrate(&format!("{url}&user=postgres")).await.unwrap();
+    Member::join(&backend(&url), CLUSTER, "one").await.writes("key", "value").await;
 }
