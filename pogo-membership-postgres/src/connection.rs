@@ -211,7 +211,7 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
         return Err(StoreError::misconfigured(NAME, reason));
     }
 
-    lane.run_script(&schema.creation()).await.map_err(|failure| {
+    lane.run_script(&schema.creation()).await.map(drop).map_err(|failure| {
         if !matches!(failure.error, MembershipError::Denied { .. }) {
             return failure;
         }

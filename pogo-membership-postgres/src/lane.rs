@@ -13,10 +13,10 @@ use tokio::{
     sync::{Mutex, Notify, OwnedMutexGuard},
     time::{Instant, timeout, timeout_at},
 };
-use tokio_postgres::{Error, error::Severity};
+use tokio_postgres::{Error, error::{DbError, Severity}};
 
 use crate::{
-    NAME,
+    LOG, NAME,
     error::{classify, unusable},
     pool::Pool,
     socket::{Request, Socket},
@@ -89,17 +89,22 @@ impl Lane {
         let parameters: Vec<_> = (1..=arguments.len()).map(|number| format!("${number}")).collect();
         let call =
             format!("CALL \"{}\".{procedure}({})", self.pool.config.schema, parameters.join(", "));
-        self.send(Request::Statement(&call, arguments)).await
+        self.send(Request::Statement(&call, arguments)).await.map(|(reply, _)| reply)
     }
 
     /// Runs one statement without arguments.
     pub(crate) async fn query(&self, statement: &str) -> Result<Reply, StoreError> {
-        self.send(Request::Statement(statement, &[])).await
+        self.send(Request::Statement(statement, &[])).await.map(|(reply, _)| reply)
     }
 
-    /// Runs several statements in one transaction.
-    pub(crate) async fn run_script(&self, script: &str) -> Result<(), StoreError> {
-        self.send(Request::Script(script)).await.map(drop)
+    /// Runs several statements in one transaction. Logs the server's warnings, and returns them.
+    pub(crate) async fn run_script(&self, script: &str) -> Result<Vec<DbError>, StoreError> {
+        let (_, warnings) = self.send(Request::Script(script)).await?;
+
+        for warning in &warnings {
+            tracing::warn!(target: LOG, hint = warning.hint(), "the server warns: {}", warning.message());
+        }
+        Ok(warnings)
     }
 
     /// Waits until a notification has arrived since the previous wait. Returns `false` on a timeout.
@@ -107,7 +112,7 @@ impl Lane {
         timeout(time, self.notified.notified()).await.is_ok()
     }
 
-    async fn send(&self, request: Request<'_>) -> Result<Reply, StoreError> {
+    async fn send(&self, request: Request<'_>) -> Result<(Reply, Vec<DbError>), StoreError> {
         let mut failure = Arc::clone(&self.failure).lock_owned().await;
         if let Some(failure) = &*failure {
             return Err(failure.clone());
@@ -124,7 +129,7 @@ impl Lane {
 
         let config = &self.pool.config;
         let result = match timeout_at(deadline, running.socket.run(request)).await {
-            Ok(Ok(reply)) => running.socket.check_confirmed().map(|()| reply),
+            Ok(Ok(reply)) => running.socket.check_confirmed().map(|()| (reply, running.socket.take_warnings())),
             Ok(Err(error)) if is_request_error(&error) => Err(classify(&error, config)),
             Ok(Err(error)) => return Err(running.close_lane(classify(&error, config))),
             Err(_late) => return Err(running.close_lane(timed_out(within))),

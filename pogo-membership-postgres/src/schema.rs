@@ -153,7 +153,8 @@ impl Schema {
     /// Returns the transaction of [`migrate`](crate::migrate). It does not depend on the role's default settings.
     pub(crate) fn migration(&self, cluster: &ClusterName) -> String {
         format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on;\n{}",
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
+             SET LOCAL client_min_messages = warning;\n{}",
             self.script(&[cluster.as_str()])
         )
     }

@@ -2,6 +2,7 @@
 
 use std::{
     future::poll_fn,
+    mem,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -54,6 +55,8 @@ pub(crate) struct Socket {
 struct Messages {
     /// The warning of a cancelled wait for the standby.
     warning: Mutex<Option<String>>,
+    /// The other warnings of the current request.
+    other_warnings: Mutex<Vec<DbError>>,
     /// The lane that has used the socket last, and receives its notifications.
     owner: Mutex<Weak<Notify>>,
     /// The error with which the server has closed the socket between two requests.
@@ -147,6 +150,7 @@ impl Socket {
 
     pub(crate) async fn run(&self, request: Request<'_>) -> Result<Reply, Error> {
         *lock(&self.messages.warning) = None;
+        lock(&self.messages.other_warnings).clear();
 
         // The client reports only that the socket is closed.
         let with_cause = |error| lock(&self.messages.fatal_error).take().unwrap_or(error);
@@ -175,6 +179,11 @@ impl Socket {
         }
     }
 
+    /// Returns the last request's warnings, except for the one that `check_confirmed` reports.
+    pub(crate) fn take_warnings(&self) -> Vec<DbError> {
+        mem::take(&mut lock(&self.messages.other_warnings))
+    }
+
     /// Waits until an abandoned request has ended. Returns `false` if the socket has failed.
     pub(crate) async fn drain(&self) -> bool {
         self.client.batch_execute("").await.is_ok()
@@ -195,6 +204,9 @@ impl Messages {
                 *lock(&self.warning) = Some(notice.message().to_owned());
             } else {
                 tracing::debug!(target: LOG, notice = notice.message(), "the server sent a notice");
+                if notice.parsed_severity() == Some(Severity::Warning) {
+                    lock(&self.other_warnings).push(notice.clone());
+                }
             }
         } else if let Some(owner) = lock(&self.owner).upgrade() {
             owner.notify_one();

@@ -102,7 +102,7 @@ BEGIN
         -- The third varint is 0 if the epoch is absent. Setting it here would end the sessions of running members.
         IF (SELECT encode(generation, 'hex') ~ '^([89a-f].)*[0-7].0000' FROM pogo.clusters WHERE name = cluster_name) THEN
             RAISE WARNING 'the cluster % is already in use without an epoch, so its strict children cannot start', cluster_name
-            USING HINT = 'Set one with `pogo epoch --bump --to N`.';
+            USING ERRCODE = '01P0E', HINT = 'Set one with `pogo epoch --bump --to N`.';
         END IF;
     END LOOP;
 END;

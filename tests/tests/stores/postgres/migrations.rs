@@ -129,6 +129,21 @@ async fn members_migrate_from_rust_at_the_same_time() {
 }
 
 #[tokio::test]
+async fn migration_from_rust_fails_until_a_cluster_in_use_has_an_epoch() {
+    let server = PostgresServer::start().await;
+    let url = |cluster| format!("postgres://shop@{}/shop?cluster={cluster}", server.endpoint());
+    migrate(&url("production")).await.unwrap();
+    let _member = Member::join(&backend(&url("staging")), "staging", "one").await;
+
+    let error = migrate(&url("staging")).await.unwrap_err().to_string();
+    assert!(error.contains("\"staging\"") && error.contains("--bump --to N"), "{error}");
+    migrate(&url("production")).await.unwrap();
+
+    pogo(&["epoch", "--backend", &url("staging"), "--bump", "--to", "1"]).await;
+    migrate(&url("staging")).await.unwrap();
+}
+
+#[tokio::test]
 async fn migration_from_rust_needs_the_owner_only_for_an_upgrade() {
     let server = start_with_first_version().await;
     let url = |user| format!("postgres://{user}@{}/shop", server.endpoint());
