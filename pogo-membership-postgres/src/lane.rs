@@ -13,7 +13,10 @@ use tokio::{
     sync::{Mutex, Notify, OwnedMutexGuard},
     time::{Instant, timeout, timeout_at},
 };
-use tokio_postgres::{Error, error::{DbError, Severity}};
+use tokio_postgres::{
+    Error,
+    error::{DbError, Severity},
+};
 
 use crate::{
     LOG, NAME,
@@ -129,7 +132,9 @@ impl Lane {
 
         let config = &self.pool.config;
         let result = match timeout_at(deadline, running.socket.run(request)).await {
-            Ok(Ok(reply)) => running.socket.check_confirmed().map(|()| (reply, running.socket.take_warnings())),
+            Ok(Ok(reply)) => {
+                running.socket.check_confirmed().map(|()| (reply, running.socket.take_warnings()))
+            }
             Ok(Err(error)) if is_request_error(&error) => Err(classify(&error, config)),
             Ok(Err(error)) => return Err(running.close_lane(classify(&error, config))),
             Err(_late) => return Err(running.close_lane(timed_out(within))),

@@ -110,8 +110,8 @@ impl PostgresConfig {
         if warnings.iter().any(|warning| warning.code().code() == NO_EPOCH) {
             let reason = format!(
                 "the cluster {:?} is in use without a fencing token epoch, so no singleton can start: run \
-                 `pogo epoch --backend URL --bump --to N`, with an N above every epoch that this cluster has had, or \
-                 with 1 if it has had none",
+                 `pogo epoch --backend URL --bump --to N`, with N above the epoch of every token issued so far, or \
+                 with 1 if none was issued",
                 cluster.as_str()
             );
             return Err(StoreError::misconfigured(NAME, reason));
