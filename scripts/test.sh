@@ -118,7 +118,6 @@ environment:
   POGO_FIRST_SEED=N           start the random tests at this seed (default: 0; for `search`, a new one)
   POGO_SEARCH_MINUTES=N       for `search`: how long the simulator runs (default: 10)
   POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against the last release
-  POGO_SCHEMA_1_MEMBER=PATH   the same for 0.6.0, whose PostgreSQL schema that stage migrates
   POGO_KUBECONFIG=PATH        for `kubernetes`: use this cluster instead of starting a private one
   POGO_LOAD_IMAGE=COMMAND     loads the image archive in its last argument into that cluster
 

@@ -1,9 +1,6 @@
 //! Finds the primary, checks that it is suitable, and holds a session's lanes to it.
 
-use std::{
-    sync::atomic::{AtomicU32, Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
@@ -48,8 +45,6 @@ pub(crate) struct Connection {
     /// Whether the feed is polling without waiting for notifications.
     pub(crate) is_feed_busy: watch::Sender<bool>,
     pub(crate) durability: Durability,
-    /// The version of the schema when it was last read.
-    schema_version: AtomicU32,
     /// The position of the host in the URL.
     pub(crate) index: usize,
 }
@@ -82,10 +77,10 @@ impl Connection {
         let server = Server::read(&control, config).await?;
         server.check(config)?;
 
-        let mut schema_version = server.schema_version;
-        if schema_version == 0 {
-            create_schema(&control, store).await?;
-            schema_version = Schema::VERSION;
+        match server.schema_version {
+            0 => create_schema(&control, store).await?,
+            Schema::VERSION.. => {}
+            outdated => return Err(outdated_schema(store, outdated)),
         }
 
         let reply = call_attach(&control, store).await?;
@@ -103,36 +98,8 @@ impl Connection {
             channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
             is_feed_busy: watch::Sender::new(false),
             durability: server.durability,
-            schema_version: AtomicU32::new(schema_version),
             index,
         })
-    }
-
-    /// Returns the version of the schema when it was last read.
-    pub(crate) fn schema_version(&self) -> u32 {
-        self.schema_version.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the schema has at least `version`. If it was older, reads it again, so that an upgrade needs no restart.
-    pub(crate) async fn has_schema(
-        &self,
-        lane: &Lane,
-        schema: &Schema,
-        version: u32,
-    ) -> Result<bool, StoreError> {
-        if self.schema_version() < version {
-            let installed = schema.installed_version();
-            let query =
-                format!("SELECT {installed} AS installed, pg_is_in_recovery() AS is_standby");
-            let reply = lane.query(&query).await?;
-            if reply.get("is_standby")? {
-                return Err(unusable(STANDBY));
-            }
-
-            let installed: i32 = reply.get("installed")?;
-            self.schema_version.fetch_max(installed.unsigned_abs(), Ordering::Relaxed);
-        }
-        Ok(self.schema_version() >= version)
     }
 
     /// Calls a procedure whose first arguments are the server and the scope.
@@ -154,7 +121,7 @@ impl Connection {
         procedure: &str,
         arguments: &[&dyn Argument],
     ) -> Result<Reply, StoreError> {
-        // The upper half tells newer members from older ones, even if they have joined before an upgrade of the schema.
+        // The upper half is the schema version that this member knows. A scope with sharded kinds refuses members without it.
         let number = bigint((u64::from(Schema::VERSION) << 32) + caller.link.number);
         let leading: &[&dyn Argument] = &[&caller.generation, &session_id(caller.member), &number];
         self.call(lane, procedure, &[leading, arguments].concat()).await
@@ -189,6 +156,22 @@ async fn call_attach(lane: &Lane, store: &Store) -> Result<Reply, StoreError> {
         }
         result => result,
     }
+}
+
+fn outdated_schema(store: &Store, installed: u32) -> StoreError {
+    let schema = &store.config.schema;
+    let reason = format!(
+        "Pogo's schema `{schema}` has version {installed}, but this release needs {}: call `pogo::postgres::migrate`, or {}. \
+         Other members can keep running meanwhile",
+        Schema::VERSION,
+        schema.remedy(&store.cluster)
+    );
+
+    // A restore has brought back an old schema. A running member waits for its migration.
+    if store.has_attached.load(Ordering::Relaxed) {
+        return unusable(reason);
+    }
+    StoreError::misconfigured(NAME, reason)
 }
 
 async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
@@ -288,7 +271,7 @@ mod tests {
             is_standby: false,
             is_read_only: false,
             durability: Durability::Disk,
-            schema_version: 1,
+            schema_version: Schema::VERSION,
         };
         suitable().check(&config).unwrap();
         for (server, remedy) in [

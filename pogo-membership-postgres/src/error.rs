@@ -82,10 +82,6 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
     let is_confirmation =
         |context: &str| context.contains("confirm_v1") && !context.contains("inline_code_block");
     if error.where_().is_some_and(is_confirmation) {
-        // no_data_found, which only version 1 of the schema does not repair
-        if error.code().code() == "P0002" {
-            return broken("the table `anchors` is empty: upgrade the schema with `pogo schema`");
-        }
         return broken(format!("cannot confirm the request: {message}"));
     }
 

@@ -3,23 +3,17 @@
 use pogo_core::{
     id::MemberId,
     membership::{ExpelOutcome, MembershipError},
-    store::log_store::{Caller, ErrorKind, Intent, StoreError, session_id},
+    store::log_store::{Caller, Intent, StoreError, session_id},
 };
 
-use crate::{NAME, connection::Connection, requests::Shared, store::Store, values::bigint};
-
-/// The first version of the schema with hold counters.
-const SCHEMA_VERSION: u32 = 3;
+use crate::{connection::Connection, requests::Shared, values::bigint};
 
 /// Raises the caller's counter on the lane of its lease renewals, and returns the stored one.
 pub(crate) async fn raise(
-    store: &Store,
     connection: &Connection,
     caller: &Caller<'_>,
     counter: u64,
 ) -> Result<u64, StoreError> {
-    require_counters(store, connection).await?;
-
     let reply = connection
         .call_as(&connection.control, caller, "raise_hold_v3", &[&bigint(counter)])
         .await?;
@@ -33,9 +27,6 @@ pub(crate) async fn expel(
     counter: u64,
 ) -> Result<ExpelOutcome, MembershipError> {
     let (connection, link) = shared.link.connection()?;
-    let supported = require_counters(&shared.store, &connection).await;
-    supported.map_err(|failure| shared.failed(link, failure, Intent::Read))?;
-
     let reply = connection
         .call_as(
             &connection.writes,
@@ -54,15 +45,4 @@ pub(crate) async fn expel(
         Some(true) => ExpelOutcome::Renewed,
         None => ExpelOutcome::Absent,
     })
-}
-
-async fn require_counters(store: &Store, connection: &Connection) -> Result<(), StoreError> {
-    let schema = &store.config.schema;
-    if connection.has_schema(&connection.control, schema, SCHEMA_VERSION).await? {
-        return Ok(());
-    }
-
-    let what = "`failover` before version 3 of the schema: upgrade it with `pogo schema`";
-    let error = MembershipError::Unsupported { backend: NAME, what };
-    Err(StoreError { kind: ErrorKind::Refused, error })
 }

@@ -24,7 +24,7 @@ pub(crate) async fn run(store: &Store, connection: &Connection) -> StoreError {
     tokio::select! {
         Err(failure) = maintain(store, connection) => failure,
         never = announce_changes(store, connection) => match never {},
-        never = rows::purge_periodically(connection, &store.config.schema) => match never {},
+        never = rows::purge_periodically(connection) => match never {},
         never = watch_vacuum(connection) => match never {},
     }
 }

@@ -113,7 +113,6 @@ impl Membership for PostgresMembership {
 
         let connection = Connection::open(&store, 0).await?;
         *lock(&self.durability) = connection.durability;
-        self.config.schema.warn_if_outdated(connection.schema_version(), &join.cluster);
 
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await

@@ -18,7 +18,6 @@ use pogo_core::{
 };
 
 use crate::{
-    NAME,
     connection::Connection,
     holds, maintenance, reader, rows,
     store::Store,
@@ -131,13 +130,6 @@ impl SessionRequests for Store {
     }
 
     async fn expel(shared: &Shared, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
-        let (connection, _) = shared.link.connection()?;
-        if connection.schema_version() < 2 {
-            let what =
-                "expelling members with version 1 of the schema: upgrade it with `pogo schema`";
-            return Err(MembershipError::Unsupported { backend: NAME, what });
-        }
-
         let parse = |reply: &Reply| reply.get::<Option<bool>>("has_claim");
         let has_claim =
             request(shared, Intent::Write, "expel_v2", &[&session_id(member)], parse).await?;

@@ -1,14 +1,14 @@
 //! The versions of Pogo's tables and procedures, and the SQL that migrates them.
 //!
-//! To change the schema, append to `MIGRATIONS`. Use the addition only if `Connection::has_schema` allows it.
+//! To change the schema, append to `MIGRATIONS`. A member refuses a schema that lacks one of them.
 
 use std::{fmt, str::FromStr};
 
 use pogo_core::{backend::BackendError, id::ClusterName, shell::Advice};
 
-use crate::{DEFAULT_CLUSTER, LOG, NAME};
+use crate::{DEFAULT_CLUSTER, NAME};
 
-/// One step from the previous version. A released step never changes, and older members must keep working after it.
+/// One step from the previous version. A released step never changes, and running members must keep working after it.
 struct Migration {
     version: u32,
     /// Completes the sentence "an upgrade adds".
@@ -79,7 +79,7 @@ const MAX_NAME_BYTES: usize = 50;
 pub struct Schema(String);
 
 impl Schema {
-    /// The version that [`sql`](Self::sql) installs. Members also work on older and newer versions.
+    /// The version that [`sql`](Self::sql) installs. Members refuse older versions, and work on newer ones.
     ///
     /// From version 2 on, `SELECT pogo.schema_version()` returns the installed one.
     pub const VERSION: u32 = 3;
@@ -163,22 +163,6 @@ impl Schema {
     pub(crate) fn remedy(&self, cluster: &ClusterName) -> String {
         let command = Advice::new("schema").option("--schema", self).option("--cluster", cluster);
         format!("have the database's owner run the SQL that `{command}` prints")
-    }
-
-    /// Logs what an upgrade from the version `installed` would add, if anything.
-    pub(crate) fn warn_if_outdated(&self, installed: u32, cluster: &ClusterName) {
-        let missing: Vec<_> =
-            MIGRATIONS.iter().filter(|it| it.version > installed).map(|it| it.adds).collect();
-
-        if !missing.is_empty() {
-            tracing::warn!(
-                target: LOG,
-                "the schema has version {installed}, and an upgrade to {} adds {}: {}",
-                Self::VERSION,
-                missing.join("; "),
-                self.remedy(cluster)
-            );
-        }
     }
 }
 

@@ -264,6 +264,6 @@ impl LogStore for Store {
         caller: &Caller<'_>,
         counter: u64,
     ) -> Result<u64, StoreError> {
-        holds::raise(self, connection, caller, counter).await
+        holds::raise(connection, caller, counter).await
     }
 }

@@ -1,9 +1,6 @@
 # shellcheck shell=bash
 # The soak stage that runs the last release beside this checkout. Sourced by scripts/test.sh.
 
-# The commit of 0.6.0, the last release that creates version 1 of the PostgreSQL schema.
-SCHEMA_1_RELEASE=aaefa544dd361df9acb9f0ca465abb23493233d2
-
 # Builds this checkout's `upgrade_member` under the name $1 against the commit $2, as a user's project with a git
 # dependency would. The other arguments are options for cargo.
 build_older_member() {
@@ -23,9 +20,6 @@ edition = "2024"
 name = "$name"
 path = "$PWD/tests/faults/programs/upgrade_member/main.rs"
 
-[features]
-sharded = []
-
 [dependencies]
 pogo = { git = "file://$(git rev-parse --path-format=absolute --git-common-dir)", rev = "$commit" }
 rustix = { version = "1", features = ["time"] }
@@ -42,12 +36,8 @@ TOML
 
 stage_upgrade() {
     if [[ -z ${POGO_RELEASED_MEMBER:-} ]]; then
-        build_older_member released_member "$RELEASED" --features pogo/full,sharded
+        build_older_member released_member "$RELEASED" --features pogo/full
         export POGO_RELEASED_MEMBER=$TARGET/debug/released_member
-    fi
-    if [[ -z ${POGO_SCHEMA_1_MEMBER:-} ]]; then
-        build_older_member schema_1_member "$SCHEMA_1_RELEASE" --features pogo/http,pogo/postgres
-        export POGO_SCHEMA_1_MEMBER=$TARGET/debug/schema_1_member
     fi
     with_network_privileges "${NEXTEST[@]}" upgrade
 }

@@ -10,7 +10,7 @@ use pogo_core::{
     },
 };
 
-use super::{BOUNDED_VERSION, RowLane, Session};
+use super::{RowLane, Session};
 use crate::values::{Argument, bigint, column, millis};
 
 /// One commit, as the procedures expect it.
@@ -130,15 +130,10 @@ impl Session<'_> {
             &column(&items, |item| item.notes),
             &column(&items, |item| item.commit.hold.map(millis)),
             &(mode == Mode::Import),
+            &(mode != Mode::TryCommit),
         ];
-        let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
-            let waits = mode != Mode::TryCommit;
-            let reply = self.call(lane, "commit_rows_v3", &[arguments, &[&waits]].concat()).await?;
-            self.witnesses.note(&reply)?;
-            reply
-        } else {
-            self.call(lane, "commit_rows_v2", arguments).await?
-        };
+        let reply = self.call(lane, "commit_rows_v3", arguments).await?;
+        self.witnesses.note(&reply)?;
 
         let applied: Vec<Option<bool>> = reply.get("applied")?;
         let mut outcomes: Vec<_> = items.iter().map(|item| item.position).zip(applied).collect();

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::{Session, homes, reads};
 use crate::{
     connection::Connection,
-    error::{broken, classify, unusable},
+    error::{broken, classify},
     requests::Shared,
     socket::{Request, Socket},
     values::{Argument, Reply},
@@ -27,8 +27,6 @@ use crate::{
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
     SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL lock_timeout = '2s'; \
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off";
-/// The first version of the schema with `check_request_v3`.
-const CHECK_VERSION: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_ITEMS: i64 = 2_000;
 const PAGE_BYTES: i64 = 1 << 20;
@@ -91,25 +89,8 @@ impl Transaction {
 
     /// Makes the checks with which every other request begins. The new socket may lead to another server, such as a standby.
     async fn check(&self, shared: &Shared) -> Result<(), StoreError> {
-        let connection = &self.connection;
-        let schema = &shared.store.config.schema;
-        let lane = connection.rows.scans.turn().await;
-        let has_check = connection.has_schema(&lane, schema, CHECK_VERSION).await?;
-        drop(lane);
-
-        let query = if has_check {
-            format!("SELECT \"{schema}\".check_request_v3($1) AS is_checked")
-        } else {
-            format!(
-                "SELECT set_config('row_security', 'off', true), EXISTS (SELECT FROM \"{schema}\".clusters \
-                 WHERE server = $1 AND origin = \"{schema}\".origin_v2()) OR $1 = \"{schema}\".server_v1() AS is_checked"
-            )
-        };
-        let reply = self.run(shared, Request::Statement(&query, &[&connection.server])).await?;
-        if reply.get("is_checked")? {
-            return Ok(());
-        }
-        Err(unusable("the request has reached a standby, or the server has changed"))
+        let query = format!("SELECT \"{}\".check_request_v3($1)", shared.store.config.schema);
+        self.run(shared, Request::Statement(&query, &[&self.connection.server])).await.map(drop)
     }
 
     async fn next_page(

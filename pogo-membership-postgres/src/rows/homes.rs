@@ -11,7 +11,6 @@ use pogo_core::{
     store::log_store::{Intent, StoreError},
 };
 
-use super::SCHEMA_VERSION;
 use crate::{
     NAME,
     error::broken,
@@ -25,26 +24,15 @@ pub(super) async fn decide(
     wishes: &[Home],
 ) -> Result<RowResponse, MembershipError> {
     let config = &shared.store.config;
-    let has_tables = has_tables(shared).await?;
-
-    if let Some(Home { kind, .. }) = wishes.first() {
-        let needs = |what: &str| MembershipError::Misconfigured {
-            backend: NAME,
-            reason: format!("the sharded kind {kind:?} needs {what}"),
-        };
-        if !has_tables {
-            let remedy = config.schema.remedy(&shared.store.cluster);
-            return Err(needs(&format!("version {SCHEMA_VERSION} of the schema: {remedy}")));
-        }
-        if !config.is_lossless && !config.accepts_lost_rows {
-            return Err(needs(
-                "a server whose failovers lose no commit, because members cannot repair lost rows: declare that with \
-                 `lossless=yes` in the URL, or accept such losses with `accept_lost_rows=yes`",
-            ));
-        }
-    }
-    if !has_tables {
-        return Ok(RowResponse::Homes(Vec::new()));
+    if let Some(Home { kind, .. }) = wishes.first()
+        && !config.is_lossless
+        && !config.accepts_lost_rows
+    {
+        let reason = format!(
+            "the sharded kind {kind:?} needs a server whose failovers lose no commit, because members cannot repair lost \
+             rows: declare that with `lossless=yes` in the URL, or accept such losses with `accept_lost_rows=yes`"
+        );
+        return Err(MembershipError::Misconfigured { backend: NAME, reason });
     }
 
     let kinds = column(wishes, |home| home.kind.as_str());
@@ -56,14 +44,6 @@ pub(super) async fn decide(
 pub(super) async fn remove(shared: &Shared, kind: &Kind) -> Result<RowResponse, MembershipError> {
     request(shared, Intent::Write, "remove_home_v2", &[&kind.as_str()], |_| Ok(())).await?;
     decide(shared, &[]).await
-}
-
-async fn has_tables(shared: &Shared) -> Result<bool, MembershipError> {
-    let (connection, link) = shared.link.connection()?;
-    let schema = &shared.store.config.schema;
-
-    let has_tables = connection.has_schema(&connection.reads, schema, SCHEMA_VERSION).await;
-    has_tables.map_err(|failure| shared.failed(link, failure, Intent::Read))
 }
 
 pub(super) fn parse(reply: &Reply) -> Result<Vec<Home>, StoreError> {

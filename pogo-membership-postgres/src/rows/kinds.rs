@@ -7,7 +7,7 @@ use pogo_core::{
     time::WallTime,
 };
 
-use super::{BOUNDED_VERSION, Session, homes};
+use super::{Session, homes};
 use crate::values::{Argument, bigint, column};
 
 impl Session<'_> {
@@ -50,15 +50,11 @@ impl Session<'_> {
 
     pub(super) async fn erase(&self, kind: &Kind) -> Result<RowResponse, StoreError> {
         let lane = &self.connection.rows.scans;
-        let reply = if self.connection.schema_version() >= BOUNDED_VERSION {
-            let limit = &self.limits.erasures;
-            let size = limit.get();
-            let arguments: &[&dyn Argument] =
-                &[&kind.as_str(), &bigint(size.items), &bigint(size.bytes)];
-            limit.measure(size, self.call(lane, "erase_rows_v3", arguments)).await?
-        } else {
-            self.call(lane, "erase_rows_v2", &[&kind.as_str()]).await?
-        };
+        let limit = &self.limits.erasures;
+        let size = limit.get();
+        let arguments: &[&dyn Argument] =
+            &[&kind.as_str(), &bigint(size.items), &bigint(size.bytes)];
+        let reply = limit.measure(size, self.call(lane, "erase_rows_v3", arguments)).await?;
 
         Ok(RowResponse::Erased(reply.get::<i64>("erased")?.unsigned_abs()))
     }

@@ -31,11 +31,6 @@ use crate::{
     values::{Argument, Reply},
 };
 
-/// The first version of the schema with rows.
-const SCHEMA_VERSION: u32 = 2;
-/// The first version that skips locked rows, counts commits, and bounds an erasure in bytes.
-const BOUNDED_VERSION: u32 = 3;
-
 /// The sizes of the batches that this backend forms. The host forms those of its commits.
 #[derive(Debug)]
 pub(crate) struct RowLimits {

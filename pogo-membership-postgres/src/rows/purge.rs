@@ -8,23 +8,15 @@ use pogo_core::{
 };
 use tokio::time::sleep;
 
-use super::{BOUNDED_VERSION, SCHEMA_VERSION};
-use crate::{LOG, Schema, connection::Connection, values::millis};
+use crate::{LOG, connection::Connection, values::millis};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The age of a tombstone at its purge, in epochs. A load of a missing row therefore stays valid for a whole epoch.
 const TOMBSTONE_AGE: i64 = 2;
 
-pub(crate) async fn purge_periodically(connection: &Connection, schema: &Schema) -> Infallible {
+pub(crate) async fn purge_periodically(connection: &Connection) -> Infallible {
     loop {
-        // Commits use the newer procedure as soon as this has noticed an upgrade.
-        if connection.schema_version() >= SCHEMA_VERSION {
-            drop(connection.has_schema(&connection.reads, schema, BOUNDED_VERSION).await);
-        }
-
-        if connection.schema_version() >= SCHEMA_VERSION
-            && let Err(failure) = purge(connection, EPOCH_LENGTH, TOMBSTONE_AGE).await
-        {
+        if let Err(failure) = purge(connection, EPOCH_LENGTH, TOMBSTONE_AGE).await {
             tracing::debug!(target: LOG, reason = %failure.error, "cannot purge the tombstones of rows; retrying");
         }
         sleep(INTERVAL).await;

@@ -7,7 +7,6 @@ use pogo_core::{
     store::{lock, log_store::StoreError},
 };
 
-use super::BOUNDED_VERSION;
 use crate::{connection::Connection, values::Reply};
 
 /// A server loses its latest commits first. Several are remembered, because the lanes can deliver their replies in any order.
@@ -39,11 +38,6 @@ impl RowWitnesses {
         let (counters, commits): (Vec<_>, Vec<_>) = lock(&self.0).iter().cloned().unzip();
         if counters.is_empty() || is_mutated("rows have no witness") {
             return Ok(false);
-        }
-
-        // The server has gone back to a time before its upgrade.
-        if connection.schema_version() < BOUNDED_VERSION {
-            return Ok(true);
         }
 
         let counters: Vec<_> = counters.iter().map(String::as_str).collect();

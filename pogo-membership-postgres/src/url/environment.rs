@@ -103,7 +103,7 @@ impl Completed {
 
     /// Fails if the URL names a server, and the environment would lead it to another server or database.
     ///
-    /// Older members ignore these variables, so a rolling upgrade would split the cluster.
+    /// Members with the same URL could otherwise end up in different databases, which would split the cluster.
     pub(super) fn check_destination(&self, user: &str) -> Result<(), BackendError> {
         for Inherited { variable, parameter, value } in &self.inherited {
             let default = match *parameter {

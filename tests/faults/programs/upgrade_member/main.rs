@@ -2,8 +2,7 @@
 //!
 //! Usage: `upgrade_member URL [--sharded]`
 //!
-//! The stage `upgrade` also builds this program against the last release, and without the feature `sharded` against
-//! 0.6.0. It may use only the API of those releases.
+//! The stage `upgrade` also builds this program against the last release, so it may use only that release's API.
 
 #[cfg(target_os = "linux")]
 #[path = "../control.rs"]
@@ -42,7 +41,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let builder = Supervisor::builder("bank").backend(url);
         let builder = builder.tasks("task", requests::TASKS, count_starts);
 
-        #[cfg(feature = "sharded")]
         if std::env::args().any(|argument| argument == "--sharded") {
             let member = builder.kind(wallet::row::Wallet::kind()).start().await?;
             return serve::serve(member, wallet::row::execute).await;

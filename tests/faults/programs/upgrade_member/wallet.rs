@@ -63,7 +63,6 @@ pub(crate) mod child {
     define_wallet!(kind = "wallet");
 }
 
-#[cfg(feature = "sharded")]
 pub(crate) mod row {
     define_wallet!(kind = "wallet", sharded);
 }

@@ -53,19 +53,16 @@ impl Cluster {
 
     /// Runs the output of `pogo schema` on the primary.
     pub(crate) fn migrate(&self) {
-        let output = self.begin_migration().wait_with_output().unwrap();
-        assert_eq!(output.stdout, b"DO\n", "{output:?}");
-    }
-
-    /// Starts the process that [`Self::migrate`] waits for.
-    pub(crate) fn begin_migration(&self) -> Child {
         let port = PORTS[self.postgres.primary];
         let script = format!(
             "{FIND_PROGRAMS}; \"$0\" schema | psql -X -v ON_ERROR_STOP=1 -h 127.0.0.1 -p {port} -U postgres"
         );
         let mut command = Command::new("sh");
         command.args(["-c", &script]).arg(built("pogo")).stdout(Stdio::piped());
-        self.lan.machine(self.server_machine).start(command)
+
+        let output =
+            self.lan.machine(self.server_machine).start(command).wait_with_output().unwrap();
+        assert_eq!(output.stdout, b"DO\n", "{output:?}");
     }
 
     /// Kills the primary, and restarts it from its data.

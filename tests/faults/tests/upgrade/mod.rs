@@ -1,9 +1,7 @@
 //! A cluster of the last release is upgraded, rolled back and upgraded again, and loses nothing.
 //!
-//! `scripts/test.sh upgrade` builds the older members, and passes their paths in `POGO_RELEASED_MEMBER` and
-//! `POGO_SCHEMA_1_MEMBER`.
+//! `scripts/test.sh upgrade` builds the released member, and passes its path in `POGO_RELEASED_MEMBER`.
 
-mod migration;
 #[path = "../../programs/upgrade_member/requests.rs"]
 mod requests;
 mod wallets;
@@ -32,21 +30,16 @@ const CENTS: u64 = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
-    /// 0.6.0, the last release that creates version 1 of the PostgreSQL schema.
-    Schema1,
     Released,
     Current,
 }
 
 impl Version {
     fn program(self) -> PathBuf {
-        let path_in = |variable| {
-            env::var_os(variable).expect("run this test with `scripts/test.sh upgrade`").into()
-        };
-
         match self {
-            Self::Schema1 => path_in("POGO_SCHEMA_1_MEMBER"),
-            Self::Released => path_in("POGO_RELEASED_MEMBER"),
+            Self::Released => env::var_os("POGO_RELEASED_MEMBER")
+                .expect("run this test with `scripts/test.sh upgrade`")
+                .into(),
             Self::Current => built(&format!("examples/{PROGRAM}")),
         }
     }

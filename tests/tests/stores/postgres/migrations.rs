@@ -1,30 +1,27 @@
 //! The schema's creation and upgrade.
 
-use std::{cell::Cell, future::ready, process::Command};
+use std::cell::Cell;
 
 use pogo_conformance::free_address;
 use pogo_core::{
-    id::ClusterName,
-    membership::{ExpelOutcome, MembershipError},
-    record::Key,
-    store::first_epoch,
-    time::WallTime,
+    id::ClusterName, membership::ExpelOutcome, record::Key, store::first_epoch, time::WallTime,
 };
 use pogo_membership_postgres::{Schema, migrate};
 
-use super::{CLUSTER, PostgresServer, access::pogo, backend, create, quiet_member};
+use super::{
+    CLUSTER, PostgresServer, access::pogo, backend, create, quiet_member, rows::shard,
+    visibility::dump,
+};
 use crate::{
     holds::holds,
-    members::{Member, WITHIN},
+    members::{Member, WITHIN, refusal},
     redis::claim,
-    strict::Process,
-    support::program,
     wait::eventually,
 };
 
 const VERSION: &str = "SELECT pogo.schema_version()";
 
-/// Starts a server with the schema of 0.6.0. The user `shop` has only the privileges that it needs for that.
+/// Starts a server with version 1 of the schema. The user `shop` has only the privileges that it needs for that.
 pub(super) async fn start_with_first_version() -> std::sync::Arc<PostgresServer> {
     let server = PostgresServer::start().await;
     server.sql("ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON ROUTINES FROM PUBLIC").await;
@@ -45,8 +42,8 @@ pub(super) async fn start_with_first_version() -> std::sync::Arc<PostgresServer>
     server
 }
 
-/// Starts a server with the schema of 0.7.0, and the same privileges.
-pub(super) async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
+/// Starts a server with version 2 of the schema, and the same privileges.
+async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
     // The line follows the comment that introduces the step.
     const THIRD_STEP: &str = ".\nIF installed < 3 THEN";
     let server = start_with_first_version().await;
@@ -58,15 +55,23 @@ pub(super) async fn start_with_second_version() -> std::sync::Arc<PostgresServer
     server
 }
 
-/// Checks that both requests of `failover` fail with the remedy.
-async fn assert_has_no_hold_counters(member: &Member) {
-    let raised = holds(member).raise(1).await.unwrap_err();
-    let expelled = holds(member).expel(&member.me, 1).await.unwrap_err();
+/// Joins a member that stands for one of 0.8.0, which runs on every version of the schema.
+///
+/// Records and claims need only the procedures of version 1, so it is enough to report the current version during the join.
+async fn member_on_old_schema(server: &PostgresServer, name: &str) -> Member {
+    let report = |version: &str| {
+        format!(
+            "CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT {version}'"
+        )
+    };
+    let installed = server.try_sql(VERSION).await;
 
-    for error in [raised, expelled] {
-        assert!(matches!(error, MembershipError::Unsupported { .. }), "{error}");
-        assert!(error.to_string().contains("`pogo schema`"), "{error}");
-    }
+    server.sql(&report(&Schema::VERSION.to_string())).await;
+    let member = quiet_member(&server.endpoint(), name).await;
+
+    let remove = |_missing| "DROP FUNCTION pogo.schema_version".to_owned();
+    server.sql(&installed.map_or_else(remove, |version| report(&version))).await;
+    member
 }
 
 /// Reads and writes without a retry until `work` has ended, and returns its output.
@@ -199,7 +204,7 @@ async fn upgrade_shows_no_role_more_than_before() {
         WHERE pronamespace = 'pogo'::regnamespace AND has_function_privilege('analyst', oid, 'EXECUTE')";
     let server = start_with_first_version().await;
     server.sql(SETTINGS).await;
-    let member = quiet_member(&server.endpoint(), "one").await;
+    let member = member_on_old_schema(&server, "one").await;
 
     under_load(&member, server.sql(&Schema::default().sql())).await;
 
@@ -218,7 +223,7 @@ async fn upgrade_disturbs_no_member_and_drops_the_samples_of_values() {
     const HAS_SAMPLES: &str = "SELECT count(*) > 0 FROM pg_stats \
         WHERE schemaname = 'pogo' AND pg_stats::text LIKE '%' || encode('secret', 'hex') || '%'";
     let server = start_with_first_version().await;
-    let member = quiet_member(&server.endpoint(), "before").await;
+    let member = member_on_old_schema(&server, "before").await;
     for key in ["secret/1", "secret/2"] {
         member.writes(key, "secret").await;
         member.publishes(key, b"secret").await;
@@ -226,9 +231,6 @@ async fn upgrade_disturbs_no_member_and_drops_the_samples_of_values() {
     }
     server.sql("ANALYZE").await;
     assert_eq!(server.sql(HAS_SAMPLES).await, "t");
-    let expulsion = member.presence.expel(&member.me).await;
-    assert!(matches!(expulsion, Err(MembershipError::Unsupported { .. })), "{expulsion:?}");
-    assert_has_no_hold_counters(&member).await;
 
     under_load(&member, server.sql(&Schema::default().sql())).await;
     server.sql("ANALYZE").await;
@@ -246,9 +248,8 @@ async fn upgrade_of_version_2_locks_only_the_leases_and_needs_no_restart() {
     const VIEWS_AND_GRANTS: &str = "SELECT relname, relfilenode, relacl, (SELECT xmin FROM pg_rewrite WHERE ev_class = c.oid) \
         FROM pg_class c WHERE relnamespace = 'pogo'::regnamespace ORDER BY 1";
     let server = start_with_second_version().await;
-    let member = quiet_member(&server.endpoint(), "member").await;
-    let guardian = quiet_member(&server.endpoint(), "guardian").await;
-    assert_has_no_hold_counters(&member).await;
+    let member = member_on_old_schema(&server, "member").await;
+    let guardian = member_on_old_schema(&server, "guardian").await;
 
     let before = server.sql(VIEWS_AND_GRANTS).await;
     let report = server.admin().await;
@@ -263,22 +264,32 @@ async fn upgrade_of_version_2_locks_only_the_leases_and_needs_no_restart() {
 }
 
 #[tokio::test]
-async fn session_ends_if_a_restore_has_lost_the_migration_with_its_counter() {
+async fn member_waits_for_the_migration_after_a_restore_of_an_old_schema() {
     let server = start_with_second_version().await;
-    let member = quiet_member(&server.endpoint(), "member").await;
     server.back_up().await;
     server.sql(&Schema::default().sql()).await;
-    holds(&member).raise(1).await.unwrap();
+    let member = quiet_member(&server.endpoint(), "one").await;
 
     server.restore().await;
+    let refusal = async || create(&member, "refused").await.err().map(|error| error.to_string());
+    eventually("the member names the remedy", WITHIN, || async {
+        let reason = refusal().await;
+        if reason.as_ref().is_some_and(|text| text.contains("has version 2")) {
+            Ok(())
+        } else {
+            Err(reason)
+        }
+    })
+    .await;
 
+    server.sql(&Schema::default().sql()).await;
     member.sees("the end of its session", |observed| observed.evicted).await;
 }
 
 #[tokio::test]
 async fn upgrade_behind_a_dump_gives_up_without_blocking_members() {
     let server = start_with_first_version().await;
-    let member = quiet_member(&server.endpoint(), "one").await;
+    let member = member_on_old_schema(&server, "one").await;
     let dump = server.admin().await;
     dump.batch_execute("BEGIN; LOCK pogo.records IN ACCESS SHARE MODE").await.unwrap();
 
@@ -289,17 +300,44 @@ async fn upgrade_behind_a_dump_gives_up_without_blocking_members() {
 }
 
 #[tokio::test]
-async fn member_names_what_an_upgrade_adds_and_leaves_it_to_the_owner() {
-    let server = start_with_first_version().await;
-    let mut command = Command::new("sh");
-    command.args(["-c", "exec \"$0\" agent --http 127.0.0.1:0 --backend \"$1\" 2>&1"]);
-    let agent = Process::spawn(command.arg(program("pogo")).arg(server.url("user=postgres")));
+async fn member_refuses_an_old_schema_and_leaves_its_upgrade_to_the_owner() {
+    for (server, version) in
+        [(start_with_first_version().await, 1), (start_with_second_version().await, 2)]
+    {
+        let before = server.try_sql(VERSION).await.ok();
 
-    eventually("the agent warns", WITHIN, || {
-        ready(agent.last("adds protection against").ok_or_else(|| agent.since(None)))
-    })
-    .await;
-    server.try_sql(VERSION).await.expect_err("the schema should still have version 1");
+        let error = refusal(&*backend(&server.url("user=postgres"))).await;
+
+        assert!(!error.is_retryable(), "{error}");
+        for part in [&format!("has version {version}"), "migrate", "`pogo schema --schema pogo"] {
+            assert!(error.to_string().contains(part), "{error}");
+        }
+        assert_eq!(server.try_sql(VERSION).await.ok(), before);
+    }
+}
+
+#[tokio::test]
+async fn upgrade_from_each_version_keeps_records_and_rows() {
+    const ROW: &str = "INSERT INTO pogo.entity_rows (tag, scope, shard, kind, id, value) \
+        SELECT 1, id, 0, 'wallet', 'wallet/ada', 'state' FROM pogo.scopes";
+
+    for (server, rows) in
+        [(start_with_first_version().await, 0), (start_with_second_version().await, 1)]
+    {
+        let before = member_on_old_schema(&server, "before").await;
+        let record = before.record("key", "value");
+        before.applies(vec![record.clone()]).await;
+        if rows > 0 {
+            shard(&before).await.unwrap();
+            server.sql(ROW).await;
+        }
+
+        migrate(&server.url("user=postgres")).await.unwrap();
+
+        let after = quiet_member(&server.endpoint(), "after").await;
+        assert_eq!(after.records.get(&[record.key]).await.unwrap(), [Some(record.record)]);
+        assert_eq!(dump(&after).await.unwrap(), rows);
+    }
 }
 
 #[tokio::test]

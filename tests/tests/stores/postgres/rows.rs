@@ -214,16 +214,15 @@ async fn older_members_and_sharded_kinds_exclude_each_other() {
 }
 
 #[tokio::test]
-async fn rows_work_through_a_pooler_after_an_upgrade_without_a_new_grant_or_session() {
+async fn rows_work_through_a_pooler_after_an_upgrade_without_a_new_grant() {
     let server = start_with_first_version().await;
+    server.sql(&Schema::default().sql()).await;
     let pooler = Pooler::start(&server, Protection::None).await;
     let member = quiet_member(&pooler.endpoint(), "one").await;
 
     let homes = execute(&member, RowRequest::Homes(Vec::new())).await.unwrap();
     assert_eq!(homes, RowResponse::Homes(Vec::new()));
-    assert_cannot_shard(&member, "`pogo schema").await;
 
-    server.sql(&Schema::default().sql()).await;
     shard(&member).await.unwrap();
     change(&member, ADA, write(STATE)).await;
     change(&member, BOB, RowChange::Delete(tag())).await;

@@ -6,9 +6,7 @@ use pogo_membership_postgres::{Schema, migrate};
 use super::{
     CLUSTER, PostgresServer,
     access::assert_refused,
-    backend,
-    migrations::start_with_second_version,
-    quiet_member,
+    backend, quiet_member,
     rows::{change, execute, load, shard, write},
 };
 use crate::{
@@ -26,7 +24,7 @@ async fn member_with_a_row(endpoint: &str) -> Member {
 }
 
 /// Returns the number of rows in a dump.
-async fn dump(member: &Member) -> Result<usize, MembershipError> {
+pub(super) async fn dump(member: &Member) -> Result<usize, MembershipError> {
     let mut rows = 0;
     let mut cursor = None;
     loop {
@@ -64,25 +62,6 @@ async fn dump_fails_if_its_connection_reaches_a_standby() {
 
     let error = dump(&member).await.unwrap_err();
     assert!(error.to_string().contains("reached a standby"), "{error}");
-}
-
-#[tokio::test]
-async fn dump_on_version_2_checks_its_server_and_sees_every_row() {
-    let [server, other] = [start_with_second_version().await, start_with_second_version().await];
-    let target = Target::default();
-    target.set(server.endpoint().parse().ok());
-    let proxy = Proxy::before(&target).await;
-    let member = member_with_a_row(&proxy.address().to_string()).await;
-    server.sql("VACUUM FULL pogo.scopes").await;
-    assert_eq!(dump(&member).await.unwrap(), 1);
-
-    server.sql("ALTER TABLE pogo.entity_rows ENABLE ROW LEVEL SECURITY").await;
-    let error = dump(&member).await.unwrap_err();
-    assert!(error.to_string().contains("USING (true)"), "{error}");
-
-    target.set(other.endpoint().parse().ok());
-    let error = dump(&member).await.unwrap_err();
-    assert!(error.to_string().contains("the server has changed"), "{error}");
 }
 
 #[tokio::test]
