@@ -1,7 +1,7 @@
 //! Turns a snapshot and the following etcd watch into membership events.
 //!
 //! The watch normally excludes the children's state, and receives mirrors instead (see `keys`). It is *wide*, and covers
-//! the whole scope, while a member writes no mirrors or to pass an empty mirror.
+//! the whole scope, only to pass an empty mirror.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,10 +47,6 @@ pub(crate) struct Feed {
     members: BTreeMap<MemberName, MemberId>,
     leases: BTreeMap<MemberName, i64>,
     successors: BTreeSet<MemberName>,
-    /// The lease id of each member that writes mirrors.
-    mirroring: BTreeMap<MemberName, i64>,
-    /// The members that write no mirrors.
-    older: BTreeSet<MemberName>,
     /// The watch must be wide until it has passed this revision.
     wide_until: i64,
     reports: Reports,
@@ -84,8 +80,6 @@ impl Feed {
             members: BTreeMap::new(),
             leases: BTreeMap::new(),
             successors: BTreeSet::new(),
-            mirroring: BTreeMap::new(),
-            older: BTreeSet::new(),
             wide_until: 0,
             reports: Reports::default(),
             term: None,
@@ -94,25 +88,13 @@ impl Feed {
 
     /// Emits a snapshot between `Reset` and `Synced`.
     pub(crate) fn emit_snapshot(&mut self, snapshot: Snapshot, rolled_back: bool) {
-        let Snapshot {
-            revision,
-            events,
-            members,
-            leases,
-            successors,
-            mirroring,
-            older,
-            records,
-            ..
-        } = snapshot;
+        let Snapshot { revision, events, members, leases, successors, records, .. } = snapshot;
 
         self.position = Position::after(revision);
         self.members = members;
         self.leases = leases;
         self.successors = successors;
         self.reports = records.reports;
-        self.mirroring = mirroring;
-        self.older = older;
 
         self.emit(Event::Reset { rolled_back });
         for event in events {
@@ -193,8 +175,8 @@ impl Feed {
         }
     }
 
-    fn needs_wide_watch(&self) -> bool {
-        !self.older.is_empty() || self.emitted <= self.wide_until
+    const fn needs_wide_watch(&self) -> bool {
+        self.emitted <= self.wide_until
     }
 
     async fn watch(&mut self, shared: &Shared, connection: &Connection) -> Ended {
@@ -308,7 +290,7 @@ impl Feed {
 
         let mut shared_records = Vec::new();
         for change in response.events() {
-            if let Some(kv) = change.kv().filter(|kv| self.lacks_mirrors(shared, change, kv)) {
+            if let Some(kv) = change.kv().filter(|kv| is_empty_mirror(shared, change, kv)) {
                 self.wide_until = self.wide_until.max(kv.mod_revision());
                 if !is_wide {
                     self.flush(&mut shared_records);
@@ -324,16 +306,6 @@ impl Feed {
         let last = response.events().last().and_then(Change::kv).map(KeyValue::mod_revision);
         self.up_to(complete_up_to(last, newest));
         Ok(())
-    }
-
-    /// Returns whether mirrors do not describe all changes from this one on.
-    fn lacks_mirrors(&self, shared: &Shared, change: &Change, kv: &KeyValue) -> bool {
-        let is_incomplete = |parsed| {
-            matches!(&parsed, ParsedKey::Member(name) if self.mirroring.get(name) != Some(&kv.lease()))
-                || (matches!(parsed, ParsedKey::Mirror(_)) && kv.value().is_empty())
-        };
-        change.event_type() == EventType::Put
-            && shared.keys.parse(kv.key()).is_some_and(is_incomplete)
     }
 
     fn apply(
@@ -365,7 +337,6 @@ impl Feed {
             return Ok(());
         }
 
-        self.track_mirroring(&parsed, kv, is_put);
         // The pending records precede this change, so their events must come first.
         self.flush(records);
 
@@ -403,26 +374,9 @@ impl Feed {
             ParsedKey::Claim(key) if !is_put => self.emit(Event::ClaimFree(vec![key])),
             // Deleted segments, this member's own segments and newly acquired claims produce no
             // event.
-            ParsedKey::Segment(..) | ParsedKey::Claim(_) | ParsedKey::Mirroring(_) => {}
+            ParsedKey::Segment(..) | ParsedKey::Claim(_) => {}
         }
         Ok(())
-    }
-
-    /// A member can write until its registration is deleted, even after it has announced that it leaves.
-    fn track_mirroring(&mut self, parsed: &ParsedKey, kv: &KeyValue, is_put: bool) {
-        if let ParsedKey::Mirroring(name) = parsed {
-            if is_put {
-                self.mirroring.insert(name.clone(), kv.lease());
-            } else {
-                self.mirroring.remove(name);
-            }
-        } else if let ParsedKey::Member(name) = parsed {
-            if is_put && self.mirroring.get(name) != Some(&kv.lease()) {
-                self.older.insert(name.clone());
-            } else if self.older.remove(name) {
-                self.wide_until = self.wide_until.max(kv.mod_revision());
-            }
-        }
     }
 
     fn present(
@@ -504,6 +458,13 @@ impl Feed {
     fn emit(&self, event: Event) {
         self.sender.send(FeedItem::Event(event));
     }
+}
+
+/// Returns whether a change writes a mirror that does not describe its record.
+fn is_empty_mirror(shared: &Shared, change: &Change, kv: &KeyValue) -> bool {
+    change.event_type() == EventType::Put
+        && kv.value().is_empty()
+        && matches!(shared.keys.parse(kv.key()), Some(ParsedKey::Mirror(_)))
 }
 
 /// Returns the key that a change concerns. That of a mirror is its record's, because the width of a watch decides which

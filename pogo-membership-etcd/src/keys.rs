@@ -5,7 +5,7 @@
 //! | `epoch` | no | The store generation and fencing token epoch (R18) |
 //! | `settling` | for one TTL | Blocks all claims while it exists |
 //! | `SCOPE/m/NAME` | yes | The member's registration |
-//! | `SCOPE/k/NAME` | yes | Empty. Marks a member that writes mirrors, which releases before 0.3.0 do not |
+//! | `SCOPE/k/NAME` | yes | Empty. Only members of 0.8.0 read it. Without it, they watch the whole scope |
 //! | `SCOPE/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
 //! | `SCOPE/p/NAME/INCARNATION` | yes | The session's hold counter as 16 hexadecimal digits, once it has raised one (R50) |
 //! | `SCOPE/h/NAME` | yes | Marks that a new process is waiting to take over this name |
@@ -40,8 +40,6 @@ pub(crate) struct Keys {
 pub(crate) enum ParsedKey {
     Member(MemberName),
     Successor(MemberName),
-    /// The mark of a member that writes mirrors.
-    Mirroring(MemberName),
     Shared(Key),
     Mirror(Key),
     Segment(MemberName, Incarnation),
@@ -95,8 +93,8 @@ impl Keys {
         format!("{}l/{}", self.scope, escape(name.as_str()))
     }
 
-    /// Returns the key of a session's hold counter. It names the session, because it can outlive the registration: releases
-    /// up to 0.7.0 expel a member without deleting it.
+    /// Returns the key of a session's hold counter. It names the session, so that a later one under the same name never
+    /// inherits the counter.
     pub(crate) fn hold_counter(&self, member: &MemberId) -> String {
         let incarnation = member.incarnation.get();
         format!("{}p/{}/{incarnation:016x}", self.scope, escape(member.name.as_str()))
@@ -156,7 +154,6 @@ impl Keys {
             "h" => Some(ParsedKey::Successor(name(rest)?)),
             "s" => Some(ParsedKey::Shared(Key::new(rest))),
             "d" => Some(ParsedKey::Mirror(Key::new(rest))),
-            "k" => Some(ParsedKey::Mirroring(name(rest)?)),
             "c" => Some(ParsedKey::Claim(Key::new(rest))),
             "o" => {
                 let mut parts = rest.split('/');

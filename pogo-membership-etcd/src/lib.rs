@@ -32,6 +32,7 @@ mod login;
 mod maintenance;
 mod membership;
 mod name_conflict;
+mod older_data;
 mod owned_records;
 mod position;
 mod presence;

@@ -13,6 +13,7 @@ use crate::{
     NAME,
     error::{is_response_of_full_store, unavailable},
     keys::Keys,
+    older_data::add_missing_mirror,
     session::{Changed, Shared},
 };
 
@@ -229,11 +230,11 @@ pub(crate) async fn collect(
                 let key = shared.keys.shared(key);
                 let is_unchanged =
                     Compare::mod_revision(key.clone(), CompareOp::Equal, stored.revision);
-                mirrors.extend(mirror.iter().map(|mirror| {
-                    let is_absent = Compare::create_revision(mirror.clone(), CompareOp::Equal, 0);
-                    let put = TxnOp::put(mirror.clone(), "", None);
-                    TxnOp::txn(Txn::new().when([is_unchanged.clone(), is_absent]).and_then([put]))
-                }));
+                mirrors.extend(
+                    mirror
+                        .as_deref()
+                        .map(|mirror| add_missing_mirror(mirror, is_unchanged.clone())),
+                );
 
                 let deletes: Vec<_> =
                     mirror.into_iter().chain([key]).map(|key| TxnOp::delete(key, None)).collect();
@@ -241,7 +242,6 @@ pub(crate) async fn collect(
             }
         }
 
-        // A record from an older release has no mirror whose deletion a watch could report.
         if !mirrors.is_empty() {
             shared.change(Vec::new(), mirrors, 0).await?;
         }

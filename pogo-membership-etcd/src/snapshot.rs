@@ -16,6 +16,7 @@ use crate::{
     connect::{Connection, revision},
     error::Failure,
     keys::{Keys, ParsedKey},
+    older_data::is_current_mirror,
     ranges::{Pages, end_of},
     records::MAX_BATCH,
 };
@@ -40,10 +41,6 @@ pub(crate) struct Snapshot {
     /// The lease id of each member.
     pub(crate) leases: BTreeMap<MemberName, i64>,
     pub(crate) successors: BTreeSet<MemberName>,
-    /// The lease id of each member that writes mirrors.
-    pub(crate) mirroring: BTreeMap<MemberName, i64>,
-    /// The members that write no mirrors, including those that have left but can still write.
-    pub(crate) older: BTreeSet<MemberName>,
     pub(crate) records: SnapshotRecords,
 }
 
@@ -68,7 +65,7 @@ impl Snapshot {
 
         let pages = Pages { connection, revision: snapshot.revision, progress };
         let key = |text: &str| format!("{}{text}", keys.scope()).into_bytes();
-        // Registrations sort after the marks of mirroring members, and before segments.
+        // Registrations sort before the segments that belong to them.
         for range in [
             (key("h/"), key("m0")),
             (key("o/"), key("o0")),
@@ -84,8 +81,7 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// Reads the records that have mirrors. A mirror is valid only if it has its record's revision, because an older
-    /// release may have replaced the record since.
+    /// Reads the records that have mirrors. If a mirror is missing, empty or outdated, reads the record itself.
     async fn read_mirrored(
         &mut self,
         pages: Pages<'_>,
@@ -108,7 +104,8 @@ impl Snapshot {
         let mut unmirrored = Vec::new();
         let take_key = |kv: &KeyValue| {
             let Some(ParsedKey::Shared(key)) = keys.parse(kv.key()) else { return size(kv) };
-            let Some((_, record)) = mirrors.remove(&key).filter(|(at, _)| *at == kv.mod_revision())
+            let Some((_, record)) =
+                mirrors.remove(&key).filter(|(at, _)| is_current_mirror(*at, kv.mod_revision()))
             else {
                 unmirrored.push(kv.key().to_vec());
                 return UNKNOWN_BYTES / UNSENT_DISCOUNT;
@@ -165,13 +162,7 @@ impl Snapshot {
             Some(ParsedKey::Successor(name)) => {
                 self.successors.insert(name);
             }
-            Some(ParsedKey::Mirroring(name)) => {
-                self.mirroring.insert(name, kv.lease());
-            }
-            Some(ParsedKey::Member(name)) => {
-                if self.mirroring.get(&name) != Some(&kv.lease()) {
-                    self.older.insert(name);
-                }
+            Some(ParsedKey::Member(_)) => {
                 if let Some(Presence::Here(info)) = decode(kv.key(), kv.value()) {
                     self.members.insert(info.id.name.clone(), info.id.clone());
                     self.leases.insert(info.id.name.clone(), kv.lease());

@@ -1,7 +1,7 @@
 //! Reads the stamps of shared records without transferring their values.
 //!
-//! etcd cannot return part of a value, so the stamp comes from the record's mirror. An older release writes no mirror.
-//! The same request therefore reads the record's revision, which a valid mirror shares.
+//! etcd cannot return part of a value, so the stamp comes from the record's mirror.
+//! The same request reads the record's revision, because a mirror can be [outdated](crate::older_data).
 
 use std::{collections::HashMap, sync::Mutex};
 
@@ -13,7 +13,7 @@ use pogo_core::{
     store::{FeedRecord, Table, decode, lock},
 };
 
-use crate::{records::MAX_BATCH, session::Shared};
+use crate::{older_data::is_current_mirror, records::MAX_BATCH, session::Shared};
 
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED: usize = 50_000;
@@ -91,7 +91,7 @@ impl StampReader {
 
 /// Returns the stamp in a mirror, if the mirror describes this revision of its record.
 fn mirrored(mirror: &KeyValue, revision: i64) -> Option<Stamp> {
-    if mirror.mod_revision() != revision || mirror.value().is_empty() {
+    if !is_current_mirror(mirror.mod_revision(), revision) || mirror.value().is_empty() {
         return None;
     }
     match decode(mirror.key(), mirror.value())? {

@@ -39,7 +39,6 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
-/// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// The password and TLS files are read again for each connection.
 ///

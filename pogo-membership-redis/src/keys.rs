@@ -5,7 +5,7 @@
 //! | Key after `{pogo:CLUSTER}:v1:` | Type | Content |
 //! |---|---|---|
 //! | `epoch` | string | The store generation and fencing token epoch (R18) |
-//! | `settling` | string, for one TTL | Blocks all claims while it exists. Release 0.1.0 knows only this key |
+//! | `settling` | string, for one TTL | Blocks all claims while it exists. |
 //! | `settling-until` | string | Blocks all claims until this server time, even if `settling` is evicted |
 //! | `absent` | never exists | Makes Redis Cluster reject scripts during a slot migration, which could otherwise fail halfway |
 //! | `SCOPE:shared` | hash | Shared records, each prefixed with the number of the log entry that wrote it |
@@ -76,8 +76,8 @@ impl Keys {
     }
 }
 
-/// Returns the connection id that scripts compare: the session id and the connection number. The final `s` tells
-/// writers that this member reads summaries of state records.
+/// Returns the connection id that scripts compare: the session id and the connection number. Without the final `s`,
+/// members of 0.8.0 would write whole states to the log instead of summaries.
 pub(crate) fn mark(member: &MemberId, link: ConnectionId) -> String {
     format!("{}-{}s", session_id(member), link.number)
 }

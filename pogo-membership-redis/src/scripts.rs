@@ -19,9 +19,9 @@ scripts! {
     /// Renews a lease.
     RENEW_LEASE: "scripts/members.lua" "scripts/old_entries.lua" "scripts/renew_lease.lua",
     /// Looks up the holder of a member name.
-    LOOKUP_MEMBER: "scripts/members.lua" "scripts/lookup_member.lua",
+    LOOKUP_MEMBER: "scripts/members.lua" "scripts/older_data.lua" "scripts/lookup_member.lua",
     /// Registers a member under a free name.
-    JOIN: "scripts/members.lua" "scripts/join.lua",
+    JOIN: "scripts/members.lua" "scripts/older_data.lua" "scripts/join.lua",
     /// Registers a member's new connection, fencing its older ones.
     REGISTER_CONNECTION: "scripts/register_connection.lua",
     /// Updates a member's status, or removes the member when it leaves.

@@ -53,7 +53,6 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
-/// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// If the sentinels require a password, set `POGO_REDIS_SENTINEL_PASSWORD`.
 #[derive(Debug)]
@@ -104,7 +103,7 @@ impl Location {
             }
             (None, _, None) => {
                 if let Some(why) = ambiguity(path) {
-                    // Release 0.1.0 accepted only this form, which must keep its meaning.
+                    // Stored clusters can have such a name, so this form must keep its meaning.
                     if !scheme.starts_with("redis") || database.is_some() {
                         return Err(setting(scheme, &why));
                     }

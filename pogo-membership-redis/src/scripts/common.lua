@@ -52,7 +52,7 @@ local function append_to_log(log, fields, writer, label)
     local seq, size = log.seq + 1, 0
     for at = 1, #fields do size = size + #fields[at] end
     local count = redis.call('RPUSH', SIZES, decimal(size))
-    -- Release 0.1.0 lets the log expire, but not its byte count.
+    -- The byte count of an empty log is outdated if the log has expired (older_data.lua).
     local total, kept = size + (count == 1 and 0 or log.bytes), count
     while kept > 1 and (kept > MAX_ENTRIES or total > MAX_BYTES) do
         total, kept = total - redis.call('LPOP', SIZES), kept - 1
@@ -70,11 +70,10 @@ local function append_to_log(log, fields, writer, label)
 end
 
 -- Returns nil if the session may write. Otherwise returns 'life' (the store generation changed),
--- 'late' (the connection was replaced) or 'gone' (the session ended). `stored` is the member's
--- current connection id, if the caller has read it.
-local function check_session(generation, name, connection, stored)
+-- 'late' (the connection was replaced) or 'gone' (the session ended).
+local function check_session(generation, name, connection)
     if redis.call('GET', EPOCH) ~= generation then return 'life' end
-    stored = stored or redis.call('HGET', CONNECTIONS, name)
+    local stored = redis.call('HGET', CONNECTIONS, name)
     if stored == connection then return nil end
     if stored and string.sub(stored, 1, SESSION_BYTES) == string.sub(connection, 1, SESSION_BYTES) then return 'late' end
     return 'gone'

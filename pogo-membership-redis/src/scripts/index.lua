@@ -4,9 +4,9 @@
 -- A scope with large states therefore has a second hash with the same keys, for joins to scan. It
 -- holds the ends of each large state. An empty entry means that the record itself must be read.
 --
--- Releases up to 0.3.0 do not update the index, nor the count of log entries in `counted`. The index
--- is therefore current only while `indexed` equals the number of uncounted entries. Without
--- `indexed`, the scope has no index.
+-- `counted` is the number of log entries whose writers have updated the index. Stored data can have
+-- other entries (older_data.lua), so the index is current only while `indexed` equals their number.
+-- Without `indexed`, the scope has no index.
 local INDEX = SCOPE .. 'index'
 local FIRST_BYTES, LAST_BYTES = 192, 512
 -- Smaller states cost a join little more than their index entries would.
@@ -37,7 +37,7 @@ local function read_ends(log, keys)
     local found = {}
     if log.indexed ~= log.seq - log.counted then return found end
     for at, entry in ipairs(redis.call('HMGET', INDEX, unpack(keys))) do
-        -- An older release deletes a record without its index entry.
+        -- A stored index entry can outlast its record.
         if entry and entry ~= '' and redis.call('HEXISTS', SHARED, keys[at]) == 1 then found[at] = entry end
     end
     return found

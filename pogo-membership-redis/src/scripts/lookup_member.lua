@@ -7,10 +7,7 @@ allow_writes_when_full()
 local name, ttl, action = ARGV[1], tonumber(ARGV[2]), ARGV[3]
 local now = lease_clock(ttl)
 if action == 'heir' then redis.call('HSET', SUCCESSORS, name, now + ttl) end
--- A TTL set by release 0.1.0 can delete the leases of an abandoned cluster but not its members.
-if redis.call('ZCARD', LEASES) < redis.call('HLEN', MEMBERS) then
-    for _, member in ipairs(redis.call('HKEYS', MEMBERS)) do redis.call('ZADD', LEASES, 'NX', now + ttl, member) end
-end
+add_missing_leases(now + ttl)
 local left = expire_leases(now)
 if action == 'evict' and string.sub(redis.call('HGET', CONNECTIONS, name) or '', 1, SESSION_BYTES) == ARGV[4] then remove_member(name, 'r') end
 return {

@@ -20,13 +20,8 @@ local function is_settling()
     return redis.call('EXISTS', SETTLING) == 1
 end
 
--- Removes the TTLs that release 0.1.0 sets, because they make keys evictable.
-local function persist_keys()
-    for _, key in ipairs({ MEMBERS, CONNECTIONS, CLAIMS, GONE, LOG, SIZES }) do redis.call('PERSIST', key) end
-end
-
 -- Returns the last log entry that every member has read. A member that has reported no position,
--- because it is joining or runs release 0.1.0, counts as having read nothing.
+-- because it is joining, counts as having read nothing.
 local function read_by_all(newest)
     local connections, position = redis.call('HGETALL', CONNECTIONS), newest
     for at = 1, #connections, 2 do

@@ -7,21 +7,12 @@
 -- stored value on conflict.
 if ARGV[4] == 'removals' then allow_writes_when_full() end
 local name, connection = ARGV[2], ARGV[3]
-local keys, summarizes, has_large, current = {}, false, false, nil
+local keys, has_large = {}, false
 for at = 6, #ARGV, 4 do
     keys[#keys + 1] = ARGV[at]
-    summarizes = summarizes or ARGV[at + 3] ~= ''
     has_large = has_large or is_large(ARGV[at], ARGV[at + 2])
 end
-if summarizes then
-    local connections = redis.call('HGETALL', CONNECTIONS)
-    for at = 2, #connections, 2 do
-        if connections[at - 1] == name then current = connections[at] end
-        -- An older release ignores summaries, and would start a child without its state.
-        if string.sub(connections[at], -1) ~= 's' then summarizes = false end
-    end
-end
-local refused = check_session(ARGV[1], name, connection, current)
+local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
 
 local function holds(condition, stored)
@@ -60,7 +51,7 @@ local written, entries, fields, reply = {}, {}, {}, { 'ok', 0 }
 for index, stored in ipairs(read_stored(log)) do
     local key, condition, value, summary = unpack(ARGV, 4 * index + 2, 4 * index + 5)
     if holds(condition, stored) then
-        local is_summary = summary ~= '' and summarizes
+        local is_summary = summary ~= ''
         local record = revision .. value
         written[#written + 1] = key
         written[#written + 1] = record

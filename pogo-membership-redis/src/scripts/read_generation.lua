@@ -15,7 +15,7 @@ for at = 2, #ARGV do
         stored = redis.call('HGET', SHARED, string.sub(ARGV[at], 2)) or redis.call('HGET', META, 'collected')
     else
         stored = redis.call('GET', SCOPE .. ARGV[at])
-        -- The key has the join. Only releases up to 0.3.0 record later writes there too.
+        -- The key has the join, and `meta` has the later writes.
         local written = tonumber(redis.call('HGET', META, ARGV[at]) or 0)
         if stored and written > (tonumber(string.sub(stored, 1, 16), 16) or 0) then stored = hex(written) end
     end

@@ -11,7 +11,6 @@ local now = lease_clock(ttl)
 redis.call('ZADD', LEASES, now + ttl, name)
 local session = string.sub(connection, 1, SESSION_BYTES)
 if ARGV[5] then redis.call('HSET', CURSORS, name, session .. ARGV[5]) end
-persist_keys()
 touch_name(name)
 local left = expire_leases(now)
 trim_read_entries()

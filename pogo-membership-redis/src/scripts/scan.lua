@@ -31,7 +31,7 @@ local function add(key, value, is_cut)
     reply[#reply + 1] = is_cut and string.sub(value, -LAST_BYTES) or ''
 end
 
--- Returns the record of an index entry, or its ends. An older release may have deleted the record.
+-- Returns the record of an index entry, or its ends. A stored entry can outlast its record.
 local function resolve(key, entry)
     if entry ~= '' and redis.call('HEXISTS', SHARED, key) == 1 then return entry end
     local value = redis.call('HGET', SHARED, key)

@@ -86,8 +86,8 @@ async fn watch_is_reopened_without_an_outage_after_its_login_has_expired() {
         server.serves(&later_login).await.err().ok_or(())
     })
     .await;
-    // The registration of a member that writes no mirrors makes the feed open a wider watch.
-    server.put("/pogo/logins/v1/test/m/older", "registered").await;
+    // An empty mirror makes the feed open a wider watch.
+    server.put("/pogo/logins/v1/test/d/state/large", "").await;
     member.writes("after", "").await;
     member.sees("the second write", |it| it.shared.len() == 2).await;
     assert_eq!(member.observed().reasons, [""; 0]);

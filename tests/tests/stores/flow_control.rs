@@ -55,7 +55,7 @@ async fn bulk_state_delays_no_small_write(store: Store) {
     assert_eq!(member.observed().reasons, [""; 0], "the connection never failed");
 }
 
-/// The feed delivers forks in full, and all states while an older member is live.
+/// The feed delivers forks in full.
 async fn bulk_state_of_another_member_delays_no_renewal(store: Store) {
     let server = store.start().await;
     let route = server.route().await;

@@ -1,6 +1,4 @@
-//! Feeds and joins carry summaries instead of the children's state, unless a member of 0.2.0 is live.
-//!
-//! That release has no PostgreSQL backend.
+//! Feeds and joins carry summaries instead of the children's state.
 
 use std::{cell::Cell, sync::Arc};
 
@@ -66,75 +64,46 @@ async fn pair<M: Membership>(process: impl Fn() -> Arc<M>) -> (Member, Member) {
     (writer, Member::join(&process(), CLUSTER, "reader").await)
 }
 
-/// `set_older` registers or removes a member as 0.2.0 does.
-async fn feed_has_state_only_for_older_members(
-    (writer, reader): (Member, Member),
-    set_older: impl AsyncFn(bool),
-) {
-    let is_sent = async |key: &str| {
-        let put = checkpoint(&writer, key);
-        writer.applies(vec![put.clone()]).await;
-        let is_sent = receives_state(&reader, &put).await;
-        let read = reader.records.get(&[Key::new(key)]).await.expect("get failed");
-        assert_eq!(read, [Some(put.record)], "{key} is stored in full");
-        is_sent
-    };
-    assert!(!is_sent("state/before").await);
-    set_older(true).await;
-    assert!(is_sent("state/during").await);
-    set_older(false).await;
-    // An etcd watch is narrowed only after the next change.
-    is_sent("state/next").await;
-    assert!(!is_sent("state/after").await);
+async fn assert_feed_omits_state(writer: &Member, reader: &Member) {
+    let put = checkpoint(writer, "state/a");
+    writer.applies(vec![put.clone()]).await;
+
+    assert!(!receives_state(reader, &put).await);
+    let read = reader.records.get(&[Key::new("state/a")]).await.expect("get failed");
+    assert_eq!(read, [Some(put.record)], "the state is stored in full");
 }
 
 #[tokio::test]
-async fn etcd_feed_has_state_only_for_older_members() {
+async fn etcd_feed_omits_state_and_members_announce_their_mirrors() {
     let server = EtcdServer::start().await;
-    let members = pair(|| process(&[server.endpoint()])).await;
-    feed_has_state_only_for_older_members(members, async |is_live| {
-        set_older_on_etcd(&server, is_live).await;
-    })
-    .await;
+    let (writer, reader) = pair(|| process(&[server.endpoint()])).await;
+
+    assert_feed_omits_state(&writer, &reader).await;
+    // Members of 0.8.0 need these keys.
+    assert_eq!(server.keys(&format!("{ETCD_SCOPE}k/")).await.len(), 2);
 }
 
 #[tokio::test]
-async fn redis_feed_has_state_only_for_older_members() {
+async fn redis_feed_omits_state_and_members_announce_that_they_read_summaries() {
     let server = RedisServer::start().await;
-    let members = pair(|| redis::process(&[server.endpoint()])).await;
-    feed_has_state_only_for_older_members(members, async |is_live| {
-        // The connection id of 0.2.0 ends with its number.
-        let links = "{pogo:states}:v1:test:links";
-        let command: &[&str] =
-            if is_live { &["hset", links, "older", "0-1"] } else { &["hdel", links, "older"] };
-        server.admin(command).await;
-    })
-    .await;
-}
+    let (writer, reader) = pair(|| redis::process(&[server.endpoint()])).await;
 
-/// Writes or deletes a registration that has no `k/NAME` mark.
-async fn set_older_on_etcd(server: &EtcdServer, is_live: bool) {
-    let key = format!("{ETCD_SCOPE}m/older");
-    if is_live {
-        server.put(&key, "registered").await;
-    } else {
-        server.delete(&key).await;
-    }
+    assert_feed_omits_state(&writer, &reader).await;
+    // Members of 0.8.0 need this suffix.
+    let connection = server.admin(&["hget", "{pogo:states}:v1:test:links", "reader"]).await;
+    assert!(connection.trim_end().ends_with('s'), "{connection}");
 }
 
 #[tokio::test]
-async fn etcd_records_without_a_valid_mirror_reach_feeds_and_joins_and_are_collected() {
+async fn etcd_records_without_a_valid_mirror_reach_joins_and_are_collected() {
     let server = EtcdServer::start().await;
     let (writer, reader) = pair(|| process(&[server.endpoint()])).await;
     writer.applies(vec![checkpoint(&writer, "state/replaced")]).await;
 
-    set_older_on_etcd(&server, true).await;
     let older = ["state/replaced", "state/new"].map(|key| checkpoint(&reader, key));
     for put in &older {
         server.put_bytes(&format!("{ETCD_SCOPE}s/{}", put.key), &encode(&put.record)).await;
-        assert!(receives_state(&reader, put).await);
     }
-    set_older_on_etcd(&server, false).await;
 
     let joiner = Member::join(&process(&[server.endpoint()]), CLUSTER, "joiner").await;
     for put in &older {
