@@ -16,12 +16,10 @@ mod waiver;
 
 use std::{io, sync::Arc};
 
-#[doc(hidden)]
-pub use self::secrets::TlsParameters;
 pub use self::{
     host::{HostPort, NoHostPort},
     reloading::Reloading,
-    secrets::{Login, Tls, TlsFiles},
+    secrets::{Login, Tls, TlsFiles, TlsParameters},
     url::{BackendUrl, percent_decode},
     waiver::Waiver,
 };
@@ -54,7 +52,6 @@ pub struct Backend {
 }
 
 /// The settings in a backend URL. `C` is the backend's own configuration.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct UrlSettings<C> {
     /// The backend's configuration.

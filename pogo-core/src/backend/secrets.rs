@@ -18,7 +18,6 @@ pub struct Login {
 
 impl Login {
     /// Creates the login of a user whose password is in `file`.
-    #[doc(hidden)]
     pub const fn with_file(user: String, file: String) -> Self {
         Self { user: Some(user), file: Some(file) }
     }
@@ -95,7 +94,6 @@ pub struct TlsFiles {
 }
 
 /// The names that a backend's URL has for the TLS files.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TlsParameters {
     /// The parameter for the trusted certificates.
@@ -173,7 +171,6 @@ impl TlsFiles {
     }
 
     /// Extracts the client's certificate and key under other names. `ca` is the file of the trusted certificates.
-    #[doc(hidden)]
     pub fn take_as(url: &mut BackendUrl, names: TlsParameters, ca: Option<String>) -> Self {
         Self { ca, cert: url.take(names.cert), key: url.take(names.key), domain: None, names }
     }

@@ -96,7 +96,6 @@ impl BackendUrl {
     ///
     /// # Errors
     /// Also returns [`BackendError::UnknownScheme`] if the scheme is not `expected`.
-    #[doc(hidden)]
     pub fn parse_with_scheme(url: &str, expected: &str) -> Result<Self, BackendError> {
         let url = Self::parse(url)?;
         if url.scheme != expected {
@@ -213,7 +212,6 @@ impl BackendUrl {
     ///
     /// # Errors
     /// Returns [`BackendError::Setting`] for any other value.
-    #[doc(hidden)]
     pub fn failover(&mut self, least: Duration) -> Result<Option<Duration>, BackendError> {
         const LONGEST: Duration = Duration::from_secs(60);
 
