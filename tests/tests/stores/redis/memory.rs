@@ -47,7 +47,7 @@ async fn volatile_eviction_deletes_no_key_of_a_member() {
         let key = format!("{{pogo:lru}}:v1:test:{key}");
         assert_eq!(server.admin(&["expire", &key, "86400"]).await, "1");
     }
-    let _joiner = Member::join(&super::process(&[server.endpoint()]), "lru", "joiner").await;
+    let _joiner = Member::join(&process(&[server.endpoint()]), "lru", "joiner").await;
     wait_until_no_key_has_a_ttl(&server).await;
     evict_all(&server).await;
     assert!(server.admin(&["info", "stats"]).await.contains("evicted_keys:0"));
