@@ -118,6 +118,7 @@ async fn refuses_values(cluster: &Cluster) {
     let (error, _) = not_started(second).await;
     assert!(matches!(error, StartError::DuplicateKind { kind } if kind.as_str() == "steady"));
     for (builder, name) in [
+        (good().backend("memory://staging").cluster("production"), "cluster"),
         (good().min_members(0), "min_members"),
         (good().max_moves(0), "max_moves"),
         (good().max_load(0.5), "max_load"),

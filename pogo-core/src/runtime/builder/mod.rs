@@ -182,7 +182,7 @@ impl<B: Backends> Builder<B> {
     }
 
     /// Sets the cluster name, which separates clusters that share a backend. Defaults to the name
-    /// in the backend URL, or `pogo` if the URL has none.
+    /// in the backend URL, or `pogo` if the URL has none. The start fails if the URL names another cluster.
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.cluster = Some(cluster.into());
         self
@@ -623,12 +623,7 @@ impl<B: Backends> Builder<B> {
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
 
-        let cluster = match (&self.cluster, backend.cluster) {
-            (Some(cluster), _) => ClusterName::new(cluster.as_str())?,
-            (None, Some(cluster)) => cluster,
-            (None, None) => ClusterName::new("pogo")?,
-        };
-
+        let cluster = self.cluster_name(backend.cluster)?;
         let name = match (&self.name, backend.name) {
             (Some(name), _) => MemberName::new(name.as_str())?,
             (None, Some(name)) => name,
@@ -669,6 +664,21 @@ impl<B: Backends> Builder<B> {
             runtime,
             abort_past_deadline: self.abort_past_deadline,
         })
+    }
+
+    /// Returns the cluster's name. `in_url` is the default name if the URL has none.
+    fn cluster_name(&self, in_url: Option<ClusterName>) -> Result<ClusterName, StartError> {
+        let default = ClusterName::new("pogo")?;
+        let in_url = in_url.filter(|name| *name != default);
+        let in_code = self.cluster.as_deref().map(ClusterName::new).transpose()?;
+
+        // If either name won silently, the member would join an environment that the other does not name.
+        if in_code.is_some() && in_url.is_some() && in_code != in_url {
+            let reason = "differs from the cluster in the backend URL: remove one of them. Without the name \
+                          in the URL, the member stays in the cluster that the builder names";
+            return Err(StartError::Setting { setting: "cluster", reason });
+        }
+        Ok(in_code.or(in_url).unwrap_or(default))
     }
 
     fn check_settings(&mut self) -> Result<(), StartError> {
