@@ -289,9 +289,6 @@ number_id!(
     /// The sequence number of a child's handed-over state. Higher is newer.
     StateSequence
 );
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StateSequence`")]
-pub type Lineage = StateSequence;
 number_id!(
     /// Counts the changes to a spec. It is for display only and never used for ordering.
     Generation

@@ -4,22 +4,17 @@
 
 #[cfg(feature = "runtime")]
 pub mod backend;
-#[doc(hidden)]
 pub mod capacity;
 pub mod codec;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod fuzz;
-#[doc(hidden)]
 pub mod guardian;
 mod history;
 #[cfg(feature = "runtime")]
 mod host;
 pub mod id;
 mod id_string;
-#[doc(hidden)]
 pub mod invisible;
-#[doc(hidden)]
 pub mod json;
 pub mod membership;
 pub mod memory;
@@ -31,9 +26,7 @@ pub mod random;
 pub mod record;
 #[cfg(feature = "runtime")]
 pub mod runtime;
-#[doc(hidden)]
 pub mod shard;
-#[doc(hidden)]
 pub mod shell;
 pub mod spec;
 pub mod store;
@@ -44,7 +37,3 @@ const LOG: &str = "pogo::supervisor";
 /// The `tracing` target for the progress of a slow join, which the agent shows by default.
 #[cfg(feature = "runtime")]
 const JOIN_LOG: &str = "pogo::supervisor::join";
-
-// The name in 0.1.0.
-#[doc(hidden)]
-pub use self::capacity as room;

@@ -35,7 +35,3 @@ mod plant {
 
 #[cfg(pogo_mutants)]
 pub use plant::{is_mutated, plant};
-
-// The name in 0.1.0.
-#[doc(hidden)]
-pub use self::is_mutated as planted;

@@ -295,10 +295,6 @@ impl<'de> Deserialize<'de> for Args {
 #[doc(alias = "Finding")]
 pub struct AppStatus(Arc<str>);
 
-// The names in 0.2.0.
-#[doc(hidden)]
-pub use self::{AppStatus as Finding, AppStatusError as FindingError};
-
 /// An application-defined status was rejected. The previous status is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

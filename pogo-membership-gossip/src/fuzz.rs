@@ -95,7 +95,7 @@ pub fn frame(bytes: &[u8]) {
 
 /// Checks decoding of `bytes` as decrypted frames of calls between members.
 pub fn calls(bytes: &[u8]) {
-    pogo_core::runtime::laws::frames(bytes);
+    pogo_core::runtime::fuzz::frames(bytes);
 }
 
 /// Checks reading `bytes` as a data file, and that the recovered changes survive a round trip.
@@ -277,7 +277,7 @@ mod tests {
         };
         let cuts: Vec<_> = seeds.iter().map(cut).collect();
         seeds.extend(cuts);
-        seeds.extend(pogo_core::runtime::laws::samples().into_iter().map(|it| ("calls", it)));
+        seeds.extend(pogo_core::runtime::fuzz::samples().into_iter().map(|it| ("calls", it)));
         seeds.extend(pogo_core::fuzz::samples());
         seeds.extend(pogo_net::wire::noise_fuzz::samples().into_iter().map(|it| ("noise", it)));
         seeds

@@ -26,35 +26,21 @@
     reason = "most matches need only a few kinds of event, operation or output"
 )]
 
-// Only docs.rs hides the internals, so that `cargo doc` and the semver check still cover them.
-// The modules whose types appear in the API of `kit` stay visible.
-
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod coverage;
 pub mod invariant;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod keyed_random;
 #[cfg(feature = "kit")]
 pub mod kit;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod observation;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod observed_state;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod oracle;
 pub mod plan;
 mod queue;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod report;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod runner;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod scenario;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod shrink;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod steady_state;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod store;
 pub mod trace_event;
 mod transfer;
@@ -62,19 +48,4 @@ mod transfer;
     not(feature = "kit"),
     expect(dead_code, unused_imports, reason = "only the test kit runs real children")
 )]
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod world;
-
-// Module paths from 0.1.0.
-
-#[doc(hidden)]
-pub use self::keyed_random as draw;
-
-#[doc(hidden)]
-pub use self::trace_event as fact;
-
-#[doc(hidden)]
-pub use self::observed_state as picture;
-
-#[doc(hidden)]
-pub use self::steady_state as rest;

@@ -214,12 +214,6 @@ impl Picture {
         last.since(*first).mul_f64(1.01) + jumped >= timeout
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `has_exceeded_failure_timeout`")]
-    pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
-        self.has_exceeded_failure_timeout(child)
-    }
-
     /// Returns the changes that may take effect at this event. A change can take effect as early as
     /// its request or as late as its reply.
     pub(crate) fn changes_by<'a>(&'a self, fact: &'a Fact) -> &'a [Change] {

@@ -133,13 +133,11 @@ impl Oracle {
     }
 
     /// Returns when holders have reported their children as in backoff or quarantined, oldest first.
-    #[doc(hidden)]
     pub fn waits(&self) -> &[(Timestamp, ChildId, MemberName)] {
         &self.waits
     }
 
     /// Returns when holders have reported their children as quarantined, and why, oldest first.
-    #[doc(hidden)]
     pub fn quarantines(&self) -> &[(Timestamp, ChildId, String)] {
         &self.quarantines
     }

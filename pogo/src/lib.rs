@@ -55,12 +55,12 @@ pub use pogo_core::{
         ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,
         Builder as BuilderOver, BusyGuard, Calling, ChildError, ChildKinds, ChildState,
         ChildStateError, ChildWatch, ClusterSnapshot, DrainOutcome, EventItem, Events,
-        HandOverError, Histogram, KeepError, MemoryOnly, Metrics, ModeChange, Naming, Replied,
-        ReplyTo, RestoreOptions, RestoreReport, RetireError, ShardedKind, Snapshot, SnapshotError,
+        HandOverError, Histogram, MemoryOnly, Metrics, ModeChange, Naming, Replied, ReplyTo,
+        RestoreOptions, RestoreReport, RetireError, ShardedKind, Snapshot, SnapshotError,
         SnapshotFile, SnapshotFormatError, SnapshotStream, SnapshotSummary, StateChoice,
         StateError, StateVersion, StopDeadline, Supervisor as SupervisorOver, WaitError,
     },
-    spec::{Finding, FindingError, Handover, Labels, PlacementRules, SpecError},
+    spec::{Handover, Labels, PlacementRules, SpecError},
     time,
 };
 

@@ -12,7 +12,6 @@ impl Hub {
     ///
     /// # Errors
     /// Returns `Unavailable` if the claims are unreachable, `Unsupported` without claims, or `SessionEnded`.
-    #[doc(hidden)]
     pub fn raise_hold(
         &mut self,
         now: Timestamp,
@@ -32,7 +31,6 @@ impl Hub {
     ///
     /// # Errors
     /// Returns the same errors as [`raise_hold`](Self::raise_hold).
-    #[doc(hidden)]
     pub fn expel_unless_renewed(
         &mut self,
         now: Timestamp,

@@ -34,7 +34,6 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use self::row_table::RowTable;
 #[cfg(feature = "runtime")]
 pub use self::{backend::MemoryBackend, fault_handle::Faults};

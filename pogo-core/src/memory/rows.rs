@@ -19,7 +19,6 @@ impl Hub {
     ///
     /// # Errors
     /// Returns `Unavailable` if the store is unreachable, or `SessionEnded`. Nothing was changed.
-    #[doc(hidden)]
     pub fn row_request(
         &mut self,
         now: Now,

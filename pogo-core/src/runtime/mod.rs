@@ -43,17 +43,9 @@ pub mod entity_metrics {
 }
 
 #[doc(hidden)]
-pub use self::{
-    calls::{fuzz, fuzz as laws},
-    simulation::asker::ClusterView as Lookout,
-};
-// The name in 0.2.0.
-#[doc(hidden)]
-pub use self::child::context::CheckpointError as KeepError;
-#[doc(hidden)]
 pub use self::child::entity_support::{CommitKind, EntitySettings};
 #[doc(hidden)]
-pub use self::messages::events::filter::{EventFilter, EventFilter as Sieve};
+pub use self::messages::events::filter::EventFilter;
 #[doc(hidden)]
 pub use self::metrics::registry::{MetricKind, MetricsRegistry};
 #[doc(hidden)]
@@ -65,7 +57,7 @@ pub use crate::backend::{
 
 pub use self::{
     builder::Builder,
-    calls::error::CallError,
+    calls::{error::CallError, fuzz},
     child::{
         alarm::AlarmError,
         blocking::BlockingError,
@@ -115,7 +107,3 @@ pub use crate::node::features::mode_changes::ModeChange;
 pub use crate::node::features::snapshot::{
     ChildState, ClusterSnapshot, SnapshotFormatError, SnapshotSummary, StateChoice, StateVersion,
 };
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PendingStream`")]
-pub type Way = PendingStream;

@@ -26,7 +26,7 @@ impl Child for Tool {
     type Args = Job;
     type State = ();
 
-    fn only(&self) -> Option<AllowList> {
+    fn allow_list(&self) -> Option<AllowList> {
         self.advertises
             .then(|| AllowList::new("tool", self.allowed.iter().map(ToString::to_string)))
     }

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use pogo_core::{
     runtime::{
-        Callable, Child, ChildContext, ChildRef, ChildStateError, Exit, HandOverError, KeepError,
-        RestoreOptions, StateChoice,
+        Callable, CheckpointError, Child, ChildContext, ChildRef, ChildStateError, Exit,
+        HandOverError, RestoreOptions, StateChoice,
     },
     spec::{ChildSpec, Exclusivity, Shutdown},
 };
@@ -47,7 +47,7 @@ impl Child for List {
                 }
                 Request::AppendNan => {
                     let error = cx.checkpoint(&vec![f64::NAN]).await.unwrap_err();
-                    assert!(matches!(error, KeepError::State(HandOverError::Unreadable(_))));
+                    assert!(matches!(error, CheckpointError::State(HandOverError::Unreadable(_))));
                 }
                 Request::Hang => {
                     reply.send(Vec::new());

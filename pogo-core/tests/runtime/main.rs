@@ -11,7 +11,6 @@ mod casts;
 mod changed_jobs;
 mod cluster;
 mod declared;
-mod deprecated;
 mod failures;
 mod forks;
 mod handles;

@@ -7,7 +7,7 @@ use pogo_core::{
     id::{ChildId, Kind},
     node::{ChildInfo, Event, Listing, PendingReason, Status},
     runtime::{Batch, ChildContext, EventFilter, EventItem, Events, Snapshot, Stopped, WaitError},
-    spec::{Exclusivity, Labels},
+    spec::Exclusivity,
 };
 use tokio::{sync::mpsc, task::coop};
 
@@ -175,25 +175,6 @@ async fn wait_timeout_includes_the_last_status() {
     let why = PendingReason::NoMemberOffersKind { kind: Kind::new("foreign").unwrap() };
     assert_eq!(last.status, Status::Pending { why });
     assert!(error.is_retryable());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn lists_are_filtered_by_kind_and_labels() {
-    let supervisor = ready(idle(alone())).await;
-    supervisor.start_child(child("idle", "a", &()).label("team", "net")).await.unwrap();
-    supervisor.start_child(child("idle", "b", &()).label("team", "db")).await.unwrap();
-    supervisor.start_child(child("foreign", "c", &()).label("team", "net")).await.unwrap();
-    let net = Labels::from([("team".to_owned(), "net".to_owned())]);
-    let idle = Kind::new("idle").unwrap();
-    let names = |children: Vec<ChildInfo>| -> Vec<String> {
-        children.into_iter().map(|child| child.id.to_string()).collect()
-    };
-    let both = supervisor.children_where(Some(&idle), &net).await.unwrap();
-    assert_eq!(names(both), ["a"]);
-    let labelled = supervisor.children_where(None, &net).await.unwrap();
-    assert_eq!(names(labelled), ["a", "c"]);
-    let of_kind = supervisor.children_where(Some(&idle), &Labels::new()).await.unwrap();
-    assert_eq!(names(of_kind), ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

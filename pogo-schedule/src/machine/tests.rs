@@ -348,7 +348,7 @@ fn history_is_bounded_and_keeps_the_latest_failure() {
     let mut machine = new(&schedule);
     machine.start_at(1);
     machine.finish(End::Failed("\"\0日".repeat(999)), vec!["disk full".to_owned()]);
-    pogo_core::spec::Finding::new(&machine.status()).unwrap();
+    pogo_core::spec::AppStatus::new(&machine.status()).unwrap();
     (2..=30).for_each(|now| assert_eq!(machine.run_all_at(now), [now]));
     assert_eq!(machine.problem(), None);
     let history = machine.progress.history;

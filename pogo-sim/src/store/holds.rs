@@ -21,7 +21,6 @@ use super::{
 };
 
 /// A request of [`Holds`](pogo_core::membership::holds::Holds).
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub enum HoldRequest {
     /// Raises the sender's counter.
@@ -31,7 +30,6 @@ pub enum HoldRequest {
 }
 
 /// The response to a [`HoldRequest`]. Only an expulsion has an outcome.
-#[doc(hidden)]
 pub type HoldResponse = Result<Option<ExpelOutcome>, MembershipError>;
 
 /// The hold requests of all clients.
@@ -67,7 +65,6 @@ impl StoreModel {
     /// Sends a session's hold request, and returns its id. These ids are independent of those of other requests.
     ///
     /// Exactly one response arrives through [`poll_hold_response`](Self::poll_hold_response).
-    #[doc(hidden)]
     pub fn request_hold(
         &mut self,
         now: Timestamp,
@@ -98,7 +95,6 @@ impl StoreModel {
     }
 
     /// Returns the next response to a hold request, with its session and id.
-    #[doc(hidden)]
     pub fn poll_hold_response(&mut self) -> Option<(SessionId, RequestId, HoldResponse)> {
         self.holds.responses.pop_front()
     }

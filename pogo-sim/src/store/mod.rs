@@ -58,7 +58,6 @@ use pogo_core::{
 };
 
 pub(crate) use self::faults::ELECTION;
-#[doc(hidden)]
 pub use self::holds::{HoldRequest, HoldResponse};
 #[cfg(feature = "kit")]
 pub use self::membership::StoreMembership;

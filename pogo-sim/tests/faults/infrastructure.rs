@@ -1,6 +1,6 @@
 //! Tests that gossip tolerates firewall faults, clock steps and reused member names.
 
-use pogo_sim::picture::{Instance, Picture};
+use pogo_sim::observed_state::{Instance, Picture};
 
 use super::*;
 

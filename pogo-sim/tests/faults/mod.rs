@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use pogo_core::{id::MemberName, time::Timestamp};
 use pogo_sim::{
-    fact::Fact,
     plan::Plan,
+    trace_event::Fact,
     world::{Outcome, run_plan},
 };
 

@@ -1,6 +1,6 @@
 //! Tests of paused and slow processes, duplicate member names and clock jumps.
 
-use pogo_sim::fact::Fact;
+use pogo_sim::trace_event::Fact;
 
 use super::*;
 

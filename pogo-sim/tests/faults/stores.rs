@@ -2,7 +2,7 @@
 //! store.
 
 use pogo_core::id::ChildId;
-use pogo_sim::fact::Fact;
+use pogo_sim::trace_event::Fact;
 
 use super::*;
 

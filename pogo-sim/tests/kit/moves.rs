@@ -14,10 +14,10 @@ use pogo_core::{
     spec::ChildSpec,
 };
 use pogo_sim::{
-    draw::Draws,
-    fact::Fact,
+    keyed_random::Draws,
     kit::SimCluster,
     plan::{BackendKind, Op},
+    trace_event::Fact,
 };
 use pogo_test_support::by_tier;
 

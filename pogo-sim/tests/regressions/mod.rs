@@ -14,8 +14,8 @@ use std::{
 };
 
 use pogo_sim::{
-    fact::Fact,
     plan::Plan,
+    trace_event::Fact,
     world::{Outcome, run_plan},
 };
 

@@ -17,9 +17,9 @@ use pogo_core::{
     spec::{ChildSpec, Exclusivity},
 };
 use pogo_sim::{
-    fact::Fact,
     kit::SimCluster,
     plan::{Op, StoreOp},
+    trace_event::Fact,
 };
 use pogo_test_support::{by_tier, seeds_or};
 use tokio::time::timeout;

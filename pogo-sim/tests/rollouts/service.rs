@@ -17,7 +17,7 @@ use pogo_core::{
     },
     spec::ChildSpec,
 };
-use pogo_sim::{fact::Fact, kit::SimCluster};
+use pogo_sim::{kit::SimCluster, trace_event::Fact};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{

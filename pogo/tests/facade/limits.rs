@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pogo::{
-    Args, ChildSpec, ClusterName, Finding, IdError, Kind, MemberName, Scope, Shutdown, StartError,
-    limits, prelude::*,
+    Args, ChildSpec, ClusterName, IdError, Kind, MemberName, Scope, Shutdown, StartError,
+    child::AppStatus, limits, prelude::*,
 };
 
 use crate::member;
@@ -27,7 +27,7 @@ fn values_at_the_limit_are_accepted_and_larger_ones_rejected() {
     assert_limit("a scope", limits::SCOPE_BYTES, Scope::try_from);
     // JSON adds two quotes to a string.
     assert_limit("args", limits::ARGS_BYTES - 2, |text| spec(&text).validate());
-    assert_limit("a finding", limits::FINDING_BYTES - 2, |text| Finding::new(&text));
+    assert_limit("a finding", limits::FINDING_BYTES - 2, |text| AppStatus::new(&text));
     assert_limit("a label", limits::LABEL_BYTES, |text| spec("").label(text, "").validate());
     let labelled = |count: usize| {
         (0..count).fold(spec(""), |spec, n| spec.label(n.to_string(), "")).validate()

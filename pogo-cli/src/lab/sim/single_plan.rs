@@ -8,9 +8,9 @@ use std::{
 
 use pogo::time::Timestamp;
 use pogo_sim::{
-    fact::Fact,
     plan::{Mode, Plan},
     runner::{Case, FILE, Failure},
+    trace_event::Fact,
 };
 
 use super::{FailureHandler, Printer, SimArgs, SimError, failures::shrink_failure};

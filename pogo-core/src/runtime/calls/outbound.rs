@@ -36,7 +36,7 @@ pub(super) const HEARTBEAT: u64 = u64::MAX;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Reserved response number by which a leaving member asks the caller to send no new requests, and to close the
-/// connection once the pending ones are answered. Older releases ignore it.
+/// connection once the pending ones are answered.
 pub(super) const GO_AWAY: u64 = u64::MAX - 1;
 
 /// If more requests than this are pending, new ones are written in batches.
@@ -114,8 +114,7 @@ impl Outbound {
         Self { shared, task: task.abort_handle() }
     }
 
-    /// Returns the process at the other end of the connection. Release 0.5.0 does not name it, and neither does a member
-    /// before its first join.
+    /// Returns the process at the other end of the connection. A member does not name it before its first join.
     pub(super) fn process(&self) -> Option<BootId> {
         self.shared.process.get().copied()
     }

@@ -7,8 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::membership::Stream;
 
-/// The first bytes of a raw stream. Version 0.1.0 reads them as the length of an oversized call
-/// frame, and closes the stream.
+/// The first bytes of a raw stream. No call begins with them, because they exceed the largest length of a frame.
 pub(in crate::runtime) const PREAMBLE: [u8; 4] = *b"raw1";
 /// Maximum number of streams waiting to be accepted.
 const BACKLOG: usize = 64;

@@ -143,8 +143,7 @@ impl<S> ChildContext<S> {
     /// active until it has handled the alarm.
     ///
     /// # Errors
-    /// Returns [`AlarmError`] if the backend rejects the write, if this instance has been superseded, or while any
-    /// member runs a release before 0.3.0.
+    /// Returns [`AlarmError`] if the backend rejects the write, or if this instance has been superseded.
     ///
     /// # Cancel safety
     /// If the future is dropped, the alarm may or may not be changed.

@@ -561,7 +561,7 @@ impl<S> ChildContext<S> {
     }
 
     /// Records that this member needs a port for calls while the run exists (R29).
-    pub(super) fn count_as_callable<C: Child>(&self) {
+    fn count_as_callable<C: Child>(&self) {
         // The agent's monitors publish their results as a status, so they are complete without calls.
         if C::KIND != "service_monitor"
             && let Some(supervisor) = &self.run.supervisor

@@ -72,12 +72,6 @@ pub trait Child: Send + Sync + 'static {
     /// [`refresh_allow_lists`](crate::runtime::Supervisor::refresh_allow_lists).
     #[doc(alias = "only")]
     fn allow_list(&self) -> Option<AllowList> {
-        self.only()
-    }
-
-    /// The name of [`allow_list`](Self::allow_list) in 0.2.0.
-    #[doc(hidden)]
-    fn only(&self) -> Option<AllowList> {
         None
     }
 

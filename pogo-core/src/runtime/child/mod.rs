@@ -14,7 +14,6 @@ pub(super) mod blocking;
 pub(super) mod busy;
 mod checkpoints;
 pub(super) mod definition;
-mod deprecated;
 pub(super) mod entity_support;
 pub(super) mod fence;
 pub(super) mod function;

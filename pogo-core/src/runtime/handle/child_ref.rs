@@ -146,21 +146,6 @@ impl<B> Supervisor<B> {
         self.inner.router.send(id.into(), &Untyped(request), within).await
     }
 
-    /// Like [`call_json`](Self::call_json), but creates the entity `spec` if it does not exist.
-    ///
-    /// # Errors
-    /// Returns [`CallError`] if there is no reply.
-    #[doc(hidden)]
-    pub async fn call_json_on_demand(
-        &self,
-        spec: &Arc<ChildSpec>,
-        consistency: Consistency,
-        request: &RawValue,
-        within: Duration,
-    ) -> Result<Replied<Box<RawValue>>, CallError> {
-        self.call_entity(spec, consistency, false, request, within).await
-    }
-
     pub(in crate::runtime) async fn call_entity(
         &self,
         spec: &Arc<ChildSpec>,

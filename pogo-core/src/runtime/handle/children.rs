@@ -79,8 +79,7 @@ impl<B> Supervisor<B> {
     /// Replaces the spec of an existing child. Its state is handed over if the kind is unchanged. A
     /// concurrent termination wins. A change to only the labels or the grace period does not restart the child.
     ///
-    /// A changed grace period still restarts a quorum child if it is shorter than the one that the run started with, or while a member
-    /// runs 0.7.0 or earlier.
+    /// A changed grace period still restarts a quorum child if it is shorter than the one that the run started with.
     ///
     /// # Errors
     /// Returns `NotFound` if the child does not exist. Nothing was changed unless

@@ -17,7 +17,7 @@ use crate::{
         messages::command::Command,
     },
     shard,
-    spec::{ChildSpec, Labels},
+    spec::ChildSpec,
 };
 
 /// How long [`Supervisor::why_unlisted`] waits for the store, and then for the child's record.
@@ -35,26 +35,6 @@ impl<B> Supervisor<B> {
     #[doc(alias = "list")]
     pub async fn which_children(&self, listing: Listing) -> Result<Vec<ChildInfo>, Stopped> {
         self.read(move |node| node.children(listing)).await
-    }
-
-    /// Lists the children in the cluster that have all of `labels` and, if given, the kind `kind`.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn children_where(
-        &self,
-        kind: Option<&Kind>,
-        labels: &Labels,
-    ) -> Result<Vec<ChildInfo>, Stopped> {
-        let mut children = self.which_children(Listing::Global).await?;
-        children.retain(|child| {
-            kind.is_none_or(|kind| child.kind == *kind)
-                && labels.iter().all(|(label, value)| child.labels.get(label) == Some(value))
-        });
-        Ok(children)
     }
 
     /// Returns the number of children in the cluster, as seen by this member.
@@ -269,7 +249,7 @@ impl<B> Supervisor<B> {
         }
     }
 
-    /// Runs a closure on the driver thread, to read data collected by a [`EventFilter`](crate::runtime::Sieve).
+    /// Runs a closure on the driver thread, to read data collected by a [`EventFilter`](crate::runtime::EventFilter).
     /// Locking that data from another thread could block the driver. The closure must not block or
     /// panic.
     ///

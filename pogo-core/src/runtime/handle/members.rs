@@ -145,8 +145,8 @@ impl<B> Supervisor<B> {
     /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was
     /// drained. The result arrives just before that process leaves.
     ///
-    /// Returns `None` if the drain was not requested through another member, the process failed first, or a member
-    /// runs release 0.2.0 or earlier. Each member keeps the 16 latest results in memory.
+    /// Returns `None` if the drain was not requested through another member, or if the process failed first.
+    /// Each member keeps the 16 latest results in memory.
     ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.

@@ -24,7 +24,6 @@ pub(super) mod access;
 pub(super) mod batch;
 pub(super) mod calls;
 pub(super) mod declared;
-mod deprecated;
 pub(super) mod directory;
 mod eligibility;
 pub(super) mod entity_support;

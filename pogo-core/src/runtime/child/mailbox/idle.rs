@@ -37,8 +37,7 @@ impl<S> ChildContext<S> {
     ///
     /// A child becomes idle only while it waits in [`next_request`](Self::next_request),
     /// and holds no [`ReplyTo`](crate::runtime::ReplyTo) or [busy guard](Self::busy).
-    /// It keeps running if it is temporary, while its state cannot be stored, or while any
-    /// member runs release 0.1.0.
+    /// It keeps running if it is temporary, or while its state cannot be stored.
     ///
     /// # Costs
     ///

@@ -13,26 +13,8 @@ use crate::runtime::{
 
 impl Mailbox {
     /// Waits for the next valid request. Invalid and expired requests are rejected and skipped.
-    pub(in crate::runtime) async fn next<C: Callable>(
-        &self,
-        run: &Arc<Run>,
-    ) -> (C::Request, ReplyTo<C::Reply>) {
-        loop {
-            match self.take(run) {
-                Some((ticket, envelope)) => {
-                    if let Some(read) = envelope.decode::<C>(ticket) {
-                        return read;
-                    }
-                }
-                None => match self.idle.get() {
-                    Some(idle) => idle.wait(run, pin!(self.arrived.notified())).await,
-                    None => self.arrived.notified().await,
-                },
-            }
-        }
-    }
-
-    /// Like [`next`](Self::next), but returns `None` once a stopping run has finished its backlog.
+    ///
+    /// Returns `None` once a stopping run has finished its backlog.
     pub(in crate::runtime) async fn next_until_stopped<C: Callable>(
         &self,
         run: &Arc<Run>,

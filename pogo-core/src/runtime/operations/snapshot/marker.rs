@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The key of the marker. Release 0.6.0 ignores the keys under `deploy/`, and reports other unknown keys as garbage.
+/// The key of the marker. The node ignores the keys under `deploy/`, and reports other unknown keys as garbage.
 pub(super) const KEY: &str = "deploy/restore";
 
 /// A restore of a whole snapshot that is still running, or was interrupted. Its `Display` names the commands that end it.
@@ -32,7 +32,7 @@ pub struct UnfinishedRestore {
     children: usize,
     /// The options that a repetition needs, as flags of `pogo snapshot restore`.
     flags: Vec<String>,
-    /// The last 8 bytes of the file, in hexadecimal. Release 0.7.0 does not store them.
+    /// The last 8 bytes of the file, in hexadecimal. A marker that release 0.7.0 has stored lacks them.
     #[serde(skip_serializing_if = "Option::is_none")]
     checksum: Option<String>,
     /// Whether all rows are written, so that their kinds may have been opened.

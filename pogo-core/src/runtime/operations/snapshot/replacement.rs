@@ -369,7 +369,7 @@ pub(in crate::runtime::operations) fn adapt_state(
         state = edit(current, &state)?.into();
     } else if is_entity {
         return Err(format!(
-            "this member does not run the kind {kind:?}: send the request to a member that does, with release 0.5.0 or later"
+            "this member does not run the kind {kind:?}: send the request to a member that does"
         ));
     } else if let Some(Err(error)) = code.map(|code| code.check_state(&state)) {
         return Err(format!("the kind {kind:?} cannot decode the new state: {error}"));
