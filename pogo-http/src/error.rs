@@ -11,7 +11,7 @@ use axum::{
 use pogo_core::{
     id::{ChildId, IdError, MemberName},
     node::{ChildInfo, RequestError, StartChildError},
-    runtime::{Stopped, internal::sharding::LookupError},
+    runtime::{LookupError, Stopped},
 };
 use serde::Serialize;
 
@@ -112,12 +112,10 @@ impl From<Stopped> for ApiError {
 
 impl From<LookupError> for ApiError {
     fn from(error: LookupError) -> Self {
-        match error {
-            LookupError::Stopped(stopped) => stopped.into(),
-            LookupError::Row(source) => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", source.to_string())
-            }
+        if let LookupError::Stopped(stopped) = error {
+            return stopped.into();
         }
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string())
     }
 }
 

@@ -12,7 +12,10 @@ use std::{
 use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Signal, Status},
-    runtime::{Stopped, Supervisor, internal::sharding},
+    runtime::{
+        Stopped, Supervisor,
+        internal::{self, sharding},
+    },
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -186,10 +189,12 @@ async fn wait_for_scheduler<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Resu
 }
 
 async fn lookup<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<ChildInfo, JobError> {
-    if sharding::is_row(supervisor, id) || supervisor.why_unlisted(id).await?.is_some() {
+    if sharding::is_row(supervisor, id)
+        || internal::why_not_in_view(supervisor, id).await?.is_some()
+    {
         return Err(JobError::NotRunning(id.clone()));
     }
-    supervisor.lookup(id).await?.ok_or_else(|| JobError::NotFound(id.clone()))
+    internal::lookup_child(supervisor, id).await?.ok_or_else(|| JobError::NotFound(id.clone()))
 }
 
 /// Returns whether the child publishes the status of a schedule.

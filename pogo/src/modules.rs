@@ -56,7 +56,7 @@ pub mod error {
         node::{AllowListError, RequestError, StartChildError},
         runtime::{
             AlarmError, ApplyError, BackendError, BlockingError, CheckpointError, ChildStateError,
-            HandOverError, SnapshotError, SnapshotFormatError, StateError, WaitError,
+            HandOverError, LookupError, SnapshotError, SnapshotFormatError, StateError, WaitError,
         },
         spec::{AppStatusError, SpecError},
     };

@@ -165,7 +165,10 @@ async fn call_counters(
         }
         report.longest = report.longest.max(took);
         if let Err(error) = &outcome {
-            let status = member.lookup(id).await?.map(|child| (child.member, child.status));
+            let status = member
+                .lookup(id)
+                .await
+                .map(|found| found.map(|child| (child.member, child.status)));
             println!("{error}: {status:?}");
         }
         report.note(id, outcome)?;
@@ -224,7 +227,7 @@ async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
         match member.child_ref::<Counter>(id.clone()).call(&0).within(TIMEOUT).await {
             Ok(sum) => return Ok(sum),
             Err(error) if error.is_retryable() && Instant::now() < until => {}
-            Err(error) => return Err(format!("{error}: {:?}", member.lookup(id).await?).into()),
+            Err(error) => return Err(format!("{error}: {:?}", member.lookup(id).await).into()),
         }
     }
 }

@@ -292,7 +292,8 @@ pub enum WaitError {
     Unlisted {
         /// The child's id.
         id: ChildId,
-        /// The result of [`why_unlisted`](crate::runtime::Supervisor::why_unlisted).
+        /// Why the child may exist. For example, this member has lost its store, or the child's declared list waits
+        /// for other members.
         reason: String,
     },
 }

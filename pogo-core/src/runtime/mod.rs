@@ -75,6 +75,7 @@ pub use self::{
         declared::Disagreement,
         events::{ChildWatch, EventItem, Events},
         leaving::Leaving,
+        lookup::LookupError,
         members::DrainOutcome,
         supervisor::{Batch, Supervisor},
     },

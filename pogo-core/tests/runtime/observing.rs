@@ -220,7 +220,7 @@ async fn reads_and_requests_end_with_the_supervisor() {
     supervisor.shutdown().await;
     assert_eq!(supervisor.ready().await, Err(Stopped));
     assert_eq!(supervisor.count_children().await, Err(Stopped));
-    assert_eq!(supervisor.lookup(&id("a")).await, Err(Stopped));
+    assert_eq!(supervisor.lookup(&id("a")).await, Err(Stopped.into()));
     assert!(supervisor.watch(&id("a")).await.is_err());
     assert!(supervisor.start_child(child("idle", "a", &())).await.is_err());
     assert!(supervisor.events().next().await.is_none());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::{
     node::Status,
-    runtime::{CallError, Callable, Child, ChildContext, Exit, WaitError},
+    runtime::{CallError, Callable, Child, ChildContext, Exit, LookupError, WaitError, internal},
     spec::{ChildSpec, Shutdown},
 };
 
@@ -48,13 +48,15 @@ async fn member_without_its_backend_does_not_say_not_found() {
         b.child_ref::<Note>(note.clone()).call(&()).await,
         Err(CallError::NotFound { .. })
     ));
-    assert_eq!(b.why_unlisted(&note).await, Ok(None));
+    assert_eq!(b.lookup(&note).await, Ok(None));
 
     cluster.faults().set_member_outage(&"b".parse().unwrap(), true);
     a.start_child(ChildSpec::new::<Note>("x", &()).unwrap()).await.unwrap();
     let error = b.child_ref::<Note>(note.clone()).call(&()).within(SHORT).await.unwrap_err();
     assert!(matches!(error, CallError::Waiting { .. }) && error.is_retryable(), "{error}");
     assert!(matches!(b.wait_gone(&note, SHORT).await, Err(WaitError::Unlisted { .. })));
+    assert!(matches!(b.lookup(&note).await, Err(LookupError::Unavailable { .. })));
+    assert!(matches!(b.explain(&note).await, Err(LookupError::Unavailable { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,6 +78,7 @@ async fn child_of_a_disputed_list_says_that_it_waits_for_agreement() {
     let new =
         ready(cluster.member("new").kind(Note).declare("notes", [note("a"), note("b")])).await;
     let call = new.child_ref::<Note>(id("note/b")).call(&()).within(SHORT).await.unwrap_err();
+    assert_eq!(new.lookup(&id("note/b")).await, Ok(None));
     let wait = new.wait_running(&id("note/b"), SHORT).await.unwrap_err();
     for error in [call.to_string(), wait.to_string()] {
         assert!(
@@ -91,7 +94,7 @@ async fn lost_state_of_an_idle_child_is_reported_before_any_call() {
     let writer = ready(cluster.member("writer").kind(Note)).await;
     let other = ready(cluster.member("other").weight(0)).await;
     writer.on_demand::<Note>("lost", &()).unwrap().call(&()).within(WITHIN).await.unwrap();
-    let lookup = || async { other.lookup(&id("note/lost")).await.unwrap() };
+    let lookup = || async { internal::lookup_child(&other, &id("note/lost")).await.unwrap() };
     eventually("idle", || async {
         lookup().await.filter(|it| it.status == Status::Idle).ok_or(())
     })

@@ -5,7 +5,10 @@ use std::cell::Cell;
 use pogo_core::{
     id::{ChildId, IdError},
     node::{ChildInfo, Status},
-    runtime::{ChildKinds, Supervisor, internal::sharding},
+    runtime::{
+        ChildKinds, Supervisor,
+        internal::{self, sharding},
+    },
 };
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 
@@ -80,14 +83,18 @@ pub(crate) fn lookup(
     let id = id.clone();
 
     let lookup = async move {
-        let child = sharding::try_lookup(&member, &id).await.unwrap();
+        let child = if placed == id {
+            internal::lookup_child(&member, &id).await.unwrap()
+        } else {
+            member.lookup(&id).await.unwrap()
+        };
         let is_stopped =
             |it: &ChildInfo| matches!(it.status, Status::Paused | Status::Quarantined { .. });
         if placed == id || child.as_ref().is_some_and(is_stopped) {
             return child;
         }
 
-        let mut shard = member.lookup(&placed).await.unwrap()?;
+        let mut shard = internal::lookup_child(&member, &placed).await.unwrap()?;
         let prefix = format!("{id:?}: ");
         shard.unhealthy = shard.unhealthy.map(|it| it.trim_start_matches(&prefix).to_owned());
         if shard.unhealthy.is_none() {

@@ -34,7 +34,6 @@ fn lookup_and_explain_find_an_entity_only_if_it_exists() {
         let read = async move {
             let child = member.lookup(&id()).await.unwrap();
             let explanation = member.explain(&id()).await.unwrap();
-            assert_eq!(member.why_unlisted(&id()).await, Ok(None));
             (child.map(|child| child.id), explanation.map(|explanation| explanation.child.id))
         };
         cluster.sim.block_on(read).unwrap()
@@ -56,10 +55,11 @@ fn row_that_cannot_be_read_is_not_reported_as_absent_or_gone() {
 
     cluster.deny(true);
     let member = cluster.member();
-    let read = async move { (member.lookup(&id()).await, member.why_unlisted(&id()).await) };
-    let (child, reason) = cluster.sim.block_on(read).unwrap();
-    assert_eq!(child, Ok(None));
-    assert!(reason.unwrap().unwrap().contains("its row cannot be read"));
+    let read = async move { (member.lookup(&id()).await, member.explain(&id()).await) };
+    let (child, explanation) = cluster.sim.block_on(read).unwrap();
+    for error in [child.unwrap_err(), explanation.unwrap_err()] {
+        assert!(error.to_string().contains("its row cannot be read"), "{error}");
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::ChildInfo,
-    runtime::{ChildWatch, internal::sharding::lookup_child},
+    runtime::{ChildWatch, internal::lookup_child},
 };
 use serde::Deserialize;
 use tokio::{

@@ -15,7 +15,10 @@ use pogo_core::{
     node::{
         ChildInfo, Explanation, Listing, StartChildError, StartMode, Started, Status, Terminated,
     },
-    runtime::{Batch, Stopped, internal::sharding},
+    runtime::{
+        Batch, Stopped,
+        internal::{self, sharding},
+    },
     spec::ChildSpec,
 };
 use serde::{Deserialize, Serialize};
@@ -90,7 +93,7 @@ pub(crate) async fn one(
 ) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
     check_known(&api, &id).await?;
-    let child = sharding::try_lookup(supervisor, &id).await?.ok_or_else(|| absent(&id))?;
+    let child = supervisor.lookup(&id).await?.ok_or_else(|| absent(&id))?;
     let spec = supervisor.spec(&id).await?.map(|spec| access.redact(spec));
     Ok(Json(ChildWithSpec { child, spec }))
 }
@@ -100,7 +103,7 @@ pub(crate) async fn explain(
     ChildPath(id): ChildPath,
 ) -> Result<Json<Explanation>, ApiError> {
     check_known(&api, &id).await?;
-    sharding::try_explain(api.supervisor()?, &id).await?.map(Json).ok_or_else(|| absent(&id))
+    api.supervisor()?.explain(&id).await?.map(Json).ok_or_else(|| absent(&id))
 }
 
 /// Fails if this member neither lists the child nor knows that it does not exist.
@@ -111,7 +114,9 @@ pub(crate) async fn check_known(api: &Interface, id: &ChildId) -> Result<(), Api
         return Ok(());
     }
 
-    let Some(reason) = member.why_unlisted(id).await? else { return Ok(()) };
+    // A member that has just joined may learn during this check that the kind is sharded.
+    let reason = internal::why_not_in_view(member, id).await?;
+    let Some(reason) = reason.filter(|_| !sharding::is_row(member, id)) else { return Ok(()) };
     let error = format!("child {id:?} is not present on this member: {reason}");
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
 }
@@ -288,7 +293,7 @@ async fn put_target(
     let name = text::name(id.as_str());
     if name.as_deref() == Ok(id.as_str())
         || matches!(replace, Replace::Existing)
-        || sharding::lookup_child(api.supervisor()?, &id).await?.is_some()
+        || internal::lookup_child(api.supervisor()?, &id).await?.is_some()
     {
         return Ok((id, replace));
     }

@@ -10,7 +10,7 @@ use hyper::{HeaderMap, body::Body as _};
 use pogo_core::{
     capacity::list_for,
     id::{ChildId, MemberName},
-    runtime::internal::sharding::lookup_child,
+    runtime::internal::lookup_child,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;

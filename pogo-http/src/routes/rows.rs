@@ -37,8 +37,7 @@ pub(super) async fn add(
     } else {
         let ids = filter.ids.iter().filter_map(|id| id.parse().ok());
         for id in ids.filter(|id| sharding::is_row(member, id) && filter.paging.includes(id)) {
-            children
-                .extend(sharding::try_lookup(member, &id).await?.filter(|it| filter.matches(it)));
+            children.extend(member.lookup(&id).await?.filter(|it| filter.matches(it)));
         }
     }
 

@@ -13,7 +13,8 @@ use pogo_core::{
     node::ChildInfo,
     runtime::{
         ChildState, ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, StateVersion,
-        Supervisor, internal::sharding,
+        Supervisor,
+        internal::{self, sharding},
     },
 };
 use pogo_entity::pending::{self, ItemKind};
@@ -288,7 +289,7 @@ impl Client {
         target.history().last = state.current.as_ref().map(decode).transpose()?.unwrap_or_default();
         target.history().forks = state.forks.iter().map(decode).collect::<Result<_, _>>()?;
         let child =
-            sharding::lookup_child(&member, &target.id).await.map_err(|it| it.to_string())?;
+            internal::lookup_child(&member, &target.id).await.map_err(|it| it.to_string())?;
         let Some(choice) = choice_after_loss(child.as_ref(), &state) else { return Ok(()) };
         target.history().last_report = Some(self.began.elapsed());
         let chosen = member.choose_state(&target.id, choice).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Listing, Status},
-    runtime::{Callable, Child, ChildContext, ChildKinds, Exit},
+    runtime::{Callable, Child, ChildContext, ChildKinds, Exit, internal},
     spec::ChildSpec,
 };
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
@@ -89,7 +89,7 @@ fn visit(cluster: &mut SimCluster, via: &str, write: Option<&str>) -> String {
 fn status(cluster: &mut SimCluster, via: &str) -> Option<Status> {
     let supervisor = cluster.supervisor(via).unwrap();
     let id = ChildId::new(ID).unwrap();
-    let child = cluster.block_on(async move { supervisor.lookup(&id).await });
+    let child = cluster.block_on(async move { internal::lookup_child(&supervisor, &id).await });
     child.unwrap().unwrap().map(|it| it.status)
 }
 

@@ -24,6 +24,7 @@ use pogo::{
 use pogo_core::{
     memory::{HubConfig, MemoryBackend},
     placement::{Candidate, ChildKey, owner},
+    runtime::internal,
 };
 pub(crate) use pogo_test_support::ledger::{Ledger, Order};
 use pogo_test_support::wait::{retry, timed_out};
@@ -348,5 +349,5 @@ pub(crate) fn of_kind(kind: &str, id: &str) -> ChildSpec {
 
 /// Returns `member`'s current view of a child.
 pub(crate) async fn seen(member: &Supervisor, id: &ChildId) -> Option<ChildInfo> {
-    member.lookup(id).await.expect("lookup failed")
+    internal::lookup_child(member, id).await.expect("lookup failed")
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pogo::{Args, Batch, prelude::*};
+use pogo_core::runtime::internal;
 use pogo_test_support::by_tier;
 
 use crate::{
@@ -54,7 +55,7 @@ async fn churn(url: &str, records: impl AsyncFn() -> usize) {
             eventually("the members forget the ids", WITHIN, || async {
                 for member in [&first, &second] {
                     for id in ids {
-                        if member.lookup(id).await.unwrap().is_some()
+                        if internal::lookup_child(member, id).await.unwrap().is_some()
                             || member.ending(id).await.unwrap().is_some()
                         {
                             return Err(format!("{id} is still known"));

@@ -10,6 +10,7 @@ use std::{env, ops::Range, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use pogo::{Batch, ChildId, Health, Supervisor};
+use pogo_core::runtime::internal;
 use pogo_test_support::by_tier;
 use tokio::time::Instant;
 
@@ -199,7 +200,7 @@ impl Plan {
                     return Err(format!("{health:?}"));
                 }
                 for id in &self.accepted {
-                    if member.lookup(id).await.expect("lookup failed").is_none() {
+                    if internal::lookup_child(member, id).await.expect("lookup failed").is_none() {
                         return Err(format!("{id} is lost"));
                     }
                 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pogo::{ChildId, Supervisor};
+use pogo_core::runtime::internal;
 
 use crate::{
     each_store::{Store, on_each_store},
@@ -21,7 +22,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(60);
 async fn all_list(members: &[&Supervisor], ids: &[ChildId]) -> Result<(), String> {
     for member in members {
         for id in ids {
-            if member.lookup(id).await.expect("lookup failed").is_none() {
+            if internal::lookup_child(member, id).await.expect("lookup failed").is_none() {
                 return Err(format!("{id} is lost"));
             }
         }

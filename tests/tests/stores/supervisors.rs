@@ -7,6 +7,7 @@ use pogo::{
     Kind, MemberName, Snapshot, Supervisor,
     placement::{Candidate, ChildKey, owner},
 };
+use pogo_core::runtime::internal;
 pub(crate) use pogo_test_support::ledger::Ledger;
 use tokio::time::timeout;
 
@@ -98,7 +99,7 @@ pub(crate) async fn shows(
     matches: impl Fn(&ChildInfo) -> bool,
 ) -> ChildInfo {
     eventually(what, WITHIN, || async {
-        let shown = member.lookup(id).await.expect("lookup failed");
+        let shown = internal::lookup_child(member, id).await.expect("lookup failed");
         shown.clone().filter(|child| matches(child)).ok_or(shown)
     })
     .await

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use pogo::Supervisor;
 use pogo_core::runtime::{
     MetricKind::{self, Counter, Gauge},
-    MetricsRegistry,
+    MetricsRegistry, internal,
 };
 
 use super::{Board, Reading};
@@ -45,7 +45,7 @@ async fn local_readings(board: &Board, member: &Supervisor) -> Vec<(String, Read
     // A stopped supervisor has no local children.
     let Ok(me) = &member.me().await else { return Vec::new() };
     let lookups = board.readings().into_iter().map(|(id, reading)| async move {
-        let child = member.lookup(&id.parse().ok()?).await.ok()??;
+        let child = internal::lookup_child(member, &id.parse().ok()?).await.ok()??;
         (child.member? == me.id.name).then_some((id, reading))
     });
     join_all(lookups).await.into_iter().flatten().collect()

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::oneshot;
 
-use super::{absence, events::ChildWatch, supervisor::Supervisor};
+use super::{
+    absence, declared::DeclaredSet, events::ChildWatch, lookup::lookup_child,
+    supervisor::Supervisor,
+};
 use crate::{
     id::{ChildId, Kind},
     node::{ChildInfo, Ending, FailedChild, Inspect, KindCounts, Listing, Status},
@@ -20,7 +23,7 @@ use crate::{
     spec::ChildSpec,
 };
 
-/// How long [`Supervisor::why_unlisted`] waits for the store, and then for the child's record.
+/// How long [`Supervisor::why_not_in_view`] waits for the store, and then for the child's record.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// # List and await children
@@ -180,17 +183,18 @@ impl<B> Supervisor<B> {
         self.read(|node| node.failed_children()).await
     }
 
-    /// Returns why a child that the node does not have may exist nevertheless. The node never has a sharded entity.
+    /// Returns why a child that the node does not have may exist nevertheless, or waits for one of the lists in
+    /// `declared`. The node never has a sharded entity.
     pub(in crate::runtime) async fn why_not_in_view(
         &self,
         id: &ChildId,
+        declared: &[Arc<DeclaredSet>],
     ) -> Result<Option<String>, Stopped> {
         let sleep = |time| self.inner.ask(move |reply| Command::Sleep(time, reply));
         let confirm = async {
-            while self.lookup_child(id).await?.is_none() {
+            while lookup_child(self, id).await?.is_none() {
                 let commands = self.inner.commands.clone();
-                let declared = self.inner.declared.clone();
-                match absence::check(commands, declared, id.clone(), None).await? {
+                match absence::check(commands, declared.to_vec(), id.clone(), None).await? {
                     Absence::Confirmed | Absence::Presumed => {
                         return Ok(self.why_a_row_is_unlisted(id));
                     }
@@ -214,7 +218,7 @@ impl<B> Supervisor<B> {
     }
 
     async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {
-        let reason = self.why_not_in_view(id).await?;
+        let reason = self.why_not_in_view(id, &self.inner.declared).await?;
         reason.map_or(Ok(()), |reason| Err(WaitError::Unlisted { id: id.clone(), reason }))
     }
 

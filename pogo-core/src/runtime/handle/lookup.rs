@@ -1,22 +1,28 @@
-//! Looks up and explains one child. [`Supervisor::try_explain`] and [`Supervisor::try_lookup`] choose between the node and a row.
+//! Looks up and explains one child, which is in the node or in a row.
 
 use super::{rows::listing::explain_row, supervisor::Supervisor};
 use crate::{
     id::ChildId,
-    membership::MembershipError,
-    node::{ChildInfo, Explanation},
+    node::{ChildInfo, Explanation, Inspect},
     runtime::error::Stopped,
 };
 
-/// An error from reading a child or a sharded entity.
-#[derive(Debug, thiserror::Error)]
+/// An error from [`Supervisor::lookup`] or [`Supervisor::explain`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum LookupError {
     /// The supervisor has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The row of a sharded entity cannot be read. The read was not retried.
-    #[error("its row cannot be read: {0}")]
-    Row(MembershipError),
+    /// The child may exist, but this member cannot read it. For example, the store is unavailable.
+    #[error("cannot look up {id:?}: {reason}; try again, or ask another member")]
+    #[non_exhaustive]
+    Unavailable {
+        /// The child's id.
+        id: ChildId,
+        /// Why this member cannot read the child.
+        reason: String,
+    },
 }
 
 /// # Inspect one child
@@ -24,105 +30,72 @@ impl<B> Supervisor<B> {
     /// Returns the status of a child or entity, or `None` if it does not exist.
     ///
     /// A sharded entity is read from the store, and is not woken. Its status is `Idle` even while it runs, unless it has
-    /// pending work. Any other child is read from this member's memory.
-    ///
-    /// The result is also `None` if this member cannot see the child, for example because the store is unavailable.
-    /// [`why_unlisted`](Self::why_unlisted) detects that case.
+    /// pending work. Any other child is read from this member's memory. If it is not there, a store or a quorum
+    /// confirms that it does not exist, which takes at most 2 s.
     ///
     /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
+    /// Returns [`LookupError::Unavailable`] if this member cannot tell whether the child exists, or cannot read the
+    /// sharded entity. Returns [`LookupError::Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub async fn lookup(&self, id: &ChildId) -> Result<Option<ChildInfo>, Stopped> {
-        none_if_unreadable(self.try_lookup(id).await)
+    pub async fn lookup(&self, id: &ChildId) -> Result<Option<ChildInfo>, LookupError> {
+        self.find(id, |node, id| node.child(id), |row| row.child).await
     }
 
-    /// Explains the placement of a child or entity. Returns `None` in the same cases as [`lookup`](Self::lookup).
+    /// Explains the placement of a child or entity, or returns `None` if it does not exist.
     ///
     /// A sharded entity has the placement of its shard.
     ///
     /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
+    /// Returns the same errors as [`lookup`](Self::lookup).
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub async fn explain(&self, id: &ChildId) -> Result<Option<Explanation>, Stopped> {
-        none_if_unreadable(self.try_explain(id).await)
+    pub async fn explain(&self, id: &ChildId) -> Result<Option<Explanation>, LookupError> {
+        self.find(id, |node, id| node.explain(id), |row| row).await
     }
 
-    /// Returns why a child for which [`lookup`](Self::lookup) returns `None` may exist nevertheless. For example, this
-    /// member has lost its store, or the child's declared list waits for other members.
-    ///
-    /// Returns `None` if the child does not exist, or is listed by now. On a store this reads the store, and waits
-    /// up to 2 s. For a sharded entity, it also reads the row.
-    ///
-    /// `lookup`, `spec` and the listings show only this member's view. `wait_running`, `wait_gone`, `child_state` and
-    /// the HTTP routes for a child's status, spec and explanation make this check themselves.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    pub async fn why_unlisted(&self, id: &ChildId) -> Result<Option<String>, Stopped> {
-        // This comes first, because a member that has just joined may learn meanwhile that the kind is sharded.
-        let reason = self.why_not_in_view(id).await?;
-        let Some(row) = explain_row(&self.access(), id) else { return Ok(reason) };
+    async fn find<T: Send + 'static>(
+        &self,
+        id: &ChildId,
+        from_node: fn(Inspect<'_>, &ChildId) -> Option<T>,
+        from_row: fn(Explanation) -> T,
+    ) -> Result<Option<T>, LookupError> {
+        let read_node = || {
+            let id = id.clone();
+            self.read(move |node| from_node(node, &id))
+        };
 
-        match row.await {
-            Ok(_) => Ok(None),
-            Err(LookupError::Stopped(stopped)) => Err(stopped),
-            Err(error @ LookupError::Row(_)) => Ok(Some(error.to_string())),
+        let mut doubt = None;
+        if self.homes().shard_of(id).is_none() {
+            if let Some(found) = read_node().await? {
+                return Ok(Some(found));
+            }
+            // A child that waits for its declared list does not exist yet, so the lists are not consulted.
+            doubt = Box::pin(self.why_not_in_view(id, &[])).await?;
         }
-    }
 
-    /// Like [`lookup`](Self::lookup), but fails if a row cannot be read.
-    pub(in crate::runtime) async fn try_lookup(
-        &self,
-        id: &ChildId,
-    ) -> Result<Option<ChildInfo>, LookupError> {
-        match explain_row(&self.access(), id) {
-            Some(row) => Ok(row.await?.map(|explanation| explanation.child)),
-            None => Ok(self.lookup_child(id).await?),
+        // A member that has just joined may have learned meanwhile that the kind is sharded.
+        if let Some(row) = explain_row(&self.access(), id) {
+            return Ok(row.await?.map(from_row));
         }
-    }
 
-    /// Like [`explain`](Self::explain), but fails if a row cannot be read.
-    pub(in crate::runtime) async fn try_explain(
-        &self,
-        id: &ChildId,
-    ) -> Result<Option<Explanation>, LookupError> {
-        match explain_row(&self.access(), id) {
-            Some(row) => row.await,
-            None => Ok(self.explain_child(id).await?),
+        match (read_node().await?, doubt) {
+            (None, Some(reason)) => Err(LookupError::Unavailable { id: id.clone(), reason }),
+            (found, _) => Ok(found),
         }
-    }
-
-    /// Reads only the node, and so returns `None` for a sharded entity.
-    pub(in crate::runtime) async fn lookup_child(
-        &self,
-        id: &ChildId,
-    ) -> Result<Option<ChildInfo>, Stopped> {
-        let id = id.clone();
-        self.read(move |node| node.child(&id)).await
-    }
-
-    /// Reads only the node, and so returns `None` for a sharded entity.
-    pub(in crate::runtime) async fn explain_child(
-        &self,
-        id: &ChildId,
-    ) -> Result<Option<Explanation>, Stopped> {
-        let id = id.clone();
-        self.read(move |node| node.explain(&id)).await
     }
 }
 
-/// The released methods have no error for the store, so `why_unlisted` reports it.
-fn none_if_unreadable<T>(result: Result<Option<T>, LookupError>) -> Result<Option<T>, Stopped> {
-    match result {
-        Ok(found) => Ok(found),
-        Err(LookupError::Row(_)) => Ok(None),
-        Err(LookupError::Stopped(stopped)) => Err(stopped),
-    }
+/// Like [`Supervisor::lookup`], but reads only this member's memory. Returns `None` for a sharded entity.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn lookup_child<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+) -> Result<Option<ChildInfo>, Stopped> {
+    let id = id.clone();
+    member.read(move |node| node.child(&id)).await
 }

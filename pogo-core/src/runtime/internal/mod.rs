@@ -30,6 +30,7 @@ use super::{
     operations::{list_sources, polled_list::Poller, reachability, removed_kinds},
 };
 pub use super::{
+    handle::lookup::lookup_child,
     messages::advice::{explain_failure, is_routine},
     metrics::schedules::{OutcomeLabel, ScheduleMeter},
 };
@@ -39,7 +40,7 @@ pub use crate::node::features::{
 };
 use crate::{
     backend::Backends,
-    id::{BootId, Kind, MemberName},
+    id::{BootId, ChildId, Kind, MemberName},
     time::Clock,
 };
 
@@ -56,6 +57,19 @@ pub async fn start_in_virtual_time<B: Backends>(
 ) -> Result<(Supervisor<B>, BoxFuture<'static, ()>), StartError> {
     let (inner, driver) = launch_in_virtual_time(builder.plan()?, clock, seed).await?;
     Ok((Supervisor::new(Arc::new(inner)), driver))
+}
+
+/// Returns why a child that `member` does not list may exist nevertheless, or is about to be declared.
+///
+/// Returns `None` if the child does not exist, or is listed by now. This waits up to 2 s for the backend.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn why_not_in_view<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+) -> Result<Option<String>, Stopped> {
+    member.why_not_in_view(id, &member.inner.declared).await
 }
 
 /// Returns the same context with another state type.

@@ -14,7 +14,7 @@ use crate::{
     host::{self, HostInput},
     id::{ChildId, Kind, MemberName},
     membership::rows::RowRequest,
-    node::{ChildInfo, Consistency, Explanation, StartChildError},
+    node::{ChildInfo, Consistency, StartChildError},
     runtime::{
         calls::error::CallError,
         child::{context::ChildContext, entity_support::EntitySettings, sharding::check_entity},
@@ -31,10 +31,7 @@ use crate::{
 };
 pub use crate::{
     host::{OutboxRetry, OutboxStatus, Workload},
-    runtime::{
-        handle::{lookup::LookupError, rows::listing::RowListing},
-        operations::rows::census::RowProblems,
-    },
+    runtime::{handle::rows::listing::RowListing, operations::rows::census::RowProblems},
 };
 
 /// Sets whether a kind is sharded.
@@ -124,39 +121,6 @@ pub fn is_running<B>(member: &Supervisor<B>, id: &ChildId) -> bool {
 /// Returns the kinds that `member` knows to have rows.
 pub fn sharded_kinds<B>(member: &Supervisor<B>) -> Vec<Kind> {
     member.homes().sharded_kinds()
-}
-
-/// Like [`Supervisor::explain`], but reports a row that cannot be read.
-///
-/// # Errors
-/// Returns [`LookupError`] if the supervisor has stopped, or if the row cannot be read.
-pub async fn try_explain(
-    member: &Supervisor<()>,
-    id: &ChildId,
-) -> Result<Option<Explanation>, LookupError> {
-    member.try_explain(id).await
-}
-
-/// Like [`Supervisor::lookup`], but reports a row that cannot be read.
-///
-/// # Errors
-/// As for [`try_explain`].
-pub async fn try_lookup(
-    member: &Supervisor<()>,
-    id: &ChildId,
-) -> Result<Option<ChildInfo>, LookupError> {
-    member.try_lookup(id).await
-}
-
-/// Like [`Supervisor::lookup`], but never reads the store. Returns `None` for a sharded entity.
-///
-/// # Errors
-/// Returns [`Stopped`] if the supervisor has stopped.
-pub async fn lookup_child(
-    member: &Supervisor<()>,
-    id: &ChildId,
-) -> Result<Option<ChildInfo>, Stopped> {
-    member.lookup_child(id).await
 }
 
 /// Returns whether `id` belongs to a sharded kind.

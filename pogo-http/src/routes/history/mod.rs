@@ -17,7 +17,7 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event, Status},
-    runtime::internal::sharding::lookup_child,
+    runtime::internal::lookup_child,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;

@@ -19,7 +19,10 @@ use futures_util::future::join_all;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Config, Listing, Status},
-    runtime::{ChildKinds, ChildRunner, internal::sharding},
+    runtime::{
+        ChildKinds, ChildRunner,
+        internal::{self, sharding},
+    },
     spec::Exclusivity,
 };
 use rustc_hash::FxBuildHasher;
@@ -319,7 +322,12 @@ impl<'a> FaultRun<'a> {
                     member.apply_set(&set, FINAL_REVISION, specs).await?;
                 }
                 for id in &children {
-                    let Some(child) = sharding::try_lookup(&member, id).await? else { continue };
+                    let child = if sharding::is_row(&member, id) {
+                        member.lookup(id).await?
+                    } else {
+                        internal::lookup_child(&member, id).await?
+                    };
+                    let Some(child) = child else { continue };
                     if child.status == Status::Paused {
                         member.resume_child(id).await?;
                     } else if matches!(child.status, Status::Quarantined { .. }) {

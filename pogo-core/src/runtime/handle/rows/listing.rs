@@ -105,10 +105,12 @@ pub(in crate::runtime) fn is_vacant(status: RowStatus, notes: &Notes) -> bool {
     notes.workload == Workload::Cleanup && status.flags == 0
 }
 
-fn lookup_error(error: AccessError) -> LookupError {
+fn lookup_error(id: ChildId, error: AccessError) -> LookupError {
     match error {
         AccessError::Stopped(stopped) => LookupError::Stopped(stopped),
-        AccessError::Backend(source) => LookupError::Row(source),
+        AccessError::Backend(source) => {
+            LookupError::Unavailable { id, reason: format!("its row cannot be read: {source}") }
+        }
     }
 }
 
@@ -121,9 +123,9 @@ pub(in crate::runtime) fn explain_row(
     let member = member.clone();
     let id = id.clone();
 
-    Some(Box::pin(
-        async move { explain_in_shard(&member, &id, &shard).await.map_err(lookup_error) },
-    ))
+    Some(Box::pin(async move {
+        explain_in_shard(&member, &id, &shard).await.map_err(|error| lookup_error(id, error))
+    }))
 }
 
 /// Explains an entity by the placement of its shard. Returns `None` if it does not exist.
@@ -138,7 +140,9 @@ async fn explain_in_shard(
     else {
         return Ok(None);
     };
-    let Some(mut explanation) = member.handle().explain_child(&shard.id).await? else {
+    let shard_id = shard.id.clone();
+    let Some(mut explanation) = member.handle().read(move |node| node.explain(&shard_id)).await?
+    else {
         return Ok(None);
     };
 
