@@ -10,7 +10,7 @@ use pogo_core::{
     invisible::Escaped,
     runtime::{
         CallError, ChildRef, Supervisor,
-        internal::{last_member_failure, noting_loss},
+        internal::{self, last_member_failure, noting_loss},
     },
 };
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(member: Supervisor<()>, settings: &'static Settings) -> Self {
-        Self { tickets: member.extension(), member, settings }
+        Self { tickets: internal::extension(&member), member, settings }
     }
 
     /// Returns the response that concludes a call.
@@ -65,12 +65,12 @@ impl Client {
             ticket: None,
             losses: Vec::new(),
         };
-        if self.member.boot().is_none() {
+        if internal::boot(&self.member).is_none() {
             // A member that is still joining can issue no ticket, and does not know the time of a failover.
             tokio::select! {
                 biased;
                 _ = self.member.ready() => {}
-                () = self.member.sleep(attempts.timeout() / 2) => {}
+                () = internal::sleep(&self.member, attempts.timeout() / 2) => {}
             }
         }
         attempts.run().await
@@ -78,7 +78,7 @@ impl Client {
 
     /// Reads the clock of the calls' timeouts. The caller's own clock may be paused by a test.
     fn instant(&self) -> Instant {
-        self.member.sleep(Duration::ZERO).deadline()
+        internal::sleep(&self.member, Duration::ZERO).deadline()
     }
 
     fn open_tickets(&self) -> MutexGuard<'_, OpenTickets> {
@@ -128,7 +128,7 @@ impl Attempts<'_> {
                 return response;
             }
             if step != Step::GiveUp && !pause.is_zero() {
-                self.client.member.sleep(pause.min(self.time_left())).await;
+                internal::sleep(&self.client.member, pause.min(self.time_left())).await;
             }
             pause = (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
             left = self.time_left();
@@ -175,14 +175,15 @@ impl Attempts<'_> {
     /// Returns whether a member has failed during this call, or at most one failover before it.
     fn overlaps_failover(&self) -> bool {
         let member = &self.client.member;
-        last_member_failure(member)
-            .is_some_and(|at| self.began.saturating_duration_since(at) <= member.failover_time())
+        last_member_failure(member).is_some_and(|at| {
+            self.began.saturating_duration_since(at) <= internal::failover_time(member)
+        })
     }
 
     fn timeout(&self) -> Duration {
         let failover = || {
             if self.client.settings.is_repeatable {
-                self.client.member.failover_time()
+                internal::failover_time(&self.client.member)
             } else {
                 Duration::ZERO
             }
@@ -228,9 +229,9 @@ impl Attempts<'_> {
         self.close_ticket();
         if self.is_write
             && self.request.key.is_none()
-            && let Some(boot) = self.client.member.boot()
+            && let Some(boot) = internal::boot(&self.client.member)
         {
-            let now = Time::from(self.client.member.now());
+            let now = Time::from(internal::now(&self.client.member));
             let deadline = now.max(horizon).after(left.min(LONGEST_TICKET));
             self.ticket =
                 Some(self.client.open_tickets().issue(boot, self.entity(), now, deadline));

@@ -6,7 +6,10 @@ use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ChildId,
     node::StartChildError,
-    runtime::{Supervisor, internal::with_protocol},
+    runtime::{
+        Supervisor,
+        internal::{self, with_protocol},
+    },
     spec::ChildSpec,
 };
 
@@ -37,7 +40,8 @@ impl<E: Entity> EntityRef<E> {
             with_protocol(member.child_ref::<EntityKind<E>>(id.clone())),
         ];
         let table = Handlers::<E>::of_entity().table;
-        let inner = Reference::new(member.detached(), children, spec, Settings::of::<E>(), table)?;
+        let inner =
+            Reference::new(internal::detached(member), children, spec, Settings::of::<E>(), table)?;
         Ok(Self { id, inner, entity: PhantomData })
     }
 

@@ -14,8 +14,11 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
 use pogo_core::{
     runtime::{
-        BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo,
-        internal::sharding::{self, Workload},
+        BusyGuard, CheckpointError, ChildError, Exit, ReplyTo,
+        internal::{
+            self, CommitKind,
+            sharding::{self, Workload},
+        },
     },
     spec::limits,
 };
@@ -349,7 +352,7 @@ impl Commits {
 
         let guards = mem::take(&mut self.guards);
         let result = Box::pin(async move {
-            child.commit(&*stored, kind).await?;
+            internal::commit(&child, &*stored, kind).await?;
             drop(guards);
             Ok(Some(stored))
         });

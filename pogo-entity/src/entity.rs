@@ -6,8 +6,8 @@ use pogo_core::{
     id::IdError,
     node::{Consistency, MissingState, StartChildError},
     runtime::{
-        Callable, Child, ChildContext, EntitySettings, Exit, Supervisor,
-        internal::{self, sharding},
+        Callable, Child, ChildContext, Exit, Supervisor,
+        internal::{self, EntitySettings, sharding},
     },
     spec::{ChildSpec, SpecError},
 };
@@ -211,7 +211,7 @@ impl<E: Entity> Child for EntityKind<E> {
         let settings = EntitySettings::new(E::CONSISTENCY, E::configure)
             .with_state_edits(replacement::set::<E>, replacement::restore::<E>);
         let labels = || (E::KIND, Handlers::<E>::of_entity().table.labels());
-        Some(internal::with_metric_labels(sharding::with_sharding(settings, E::SHARDED), labels))
+        Some(settings.with_sharding(E::SHARDED).with_metric_labels(labels))
     }
 
     fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {

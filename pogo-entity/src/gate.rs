@@ -1,6 +1,9 @@
 //! The gate: nothing leaves an entity unless its instance is known to be current.
 
-use pogo_core::{mutant::is_mutated, runtime::CheckpointError};
+use pogo_core::{
+    mutant::is_mutated,
+    runtime::{CheckpointError, internal},
+};
 
 use crate::{
     Consistency,
@@ -10,7 +13,7 @@ use crate::{
 /// Returns whether this instance may act on its stored state without asking the backend.
 pub(crate) fn is_open(child: &EntityChild, settings: &Settings) -> bool {
     settings.consistency == Consistency::Available
-        || child.is_confirmed()
+        || internal::is_confirmed(child)
         || is_mutated("gate is open")
 }
 
@@ -22,7 +25,7 @@ pub(crate) fn pass(
     let child = (!is_open(child, settings)).then(|| child.clone());
     async move {
         match child {
-            Some(child) => child.confirm().await,
+            Some(child) => internal::confirm(&child).await,
             None => Ok(()),
         }
     }

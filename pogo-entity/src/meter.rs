@@ -4,7 +4,7 @@ use std::{mem, time::Duration};
 
 use pogo_core::runtime::{
     ReplyTo,
-    entity_metrics::{HandlerIndex, RunMeter, TurnOutcome, TurnTime},
+    internal::entity_metrics::{HandlerIndex, RunMeter, TurnOutcome, TurnTime},
 };
 use tokio::time::Instant;
 

@@ -6,7 +6,10 @@ use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ChildId,
     node::StartChildError,
-    runtime::{ChildRef, Supervisor, internal::sharding::expecting_shards},
+    runtime::{
+        ChildRef, Supervisor,
+        internal::{self, sharding::expecting_shards},
+    },
     spec::ChildSpec,
 };
 use serde_json::value::to_raw_value;
@@ -50,7 +53,7 @@ impl Reference {
 
         let of_entity = |it: ChildRef<AnyEntity>| {
             expecting_shards(
-                it.of_entity(settings.consistency, spec.exclusivity),
+                internal::of_entity(it, settings.consistency, spec.exclusivity),
                 settings.is_sharded,
             )
         };

@@ -11,7 +11,7 @@ use futures_util::{
     Stream, StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use pogo_core::runtime::{SnapshotError, StateScan, Supervisor};
+use pogo_core::runtime::{SnapshotError, Supervisor, internal::StateScan};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 

@@ -17,7 +17,10 @@ use axum::{
 use futures_util::future::BoxFuture;
 use pogo_core::{
     node::Event,
-    runtime::{EventFilter, EventItem, Snapshot, Supervisor},
+    runtime::{
+        EventItem, Snapshot, Supervisor,
+        internal::{self, EventFilter},
+    },
 };
 use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
@@ -234,9 +237,12 @@ impl Interface {
     /// Attaches `supervisor` and follows its events until it stops. Call this once, from within a
     /// tokio runtime.
     pub fn open(&self, supervisor: Supervisor<()>) {
-        let events = supervisor.events().through(HistoryRecorder(Arc::clone(&self.inner.history)));
-        let streams = supervisor.accept_raw_streams();
-        let leaving = supervisor.leave_signal();
+        let events = internal::filter_events(
+            supervisor.events(),
+            HistoryRecorder(Arc::clone(&self.inner.history)),
+        );
+        let streams = internal::accept_raw_streams(&supervisor);
+        let leaving = internal::leave_signal(&supervisor);
         let closing = self.inner.closing.subscribe();
         let handover =
             handover::on_leave(supervisor.clone(), self.output().clone(), leaving, closing);

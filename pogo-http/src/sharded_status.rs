@@ -37,7 +37,7 @@ impl ShardedStatus {
         };
 
         let reason = format!("its entities cannot be counted: {reason}");
-        let kinds = member.known_sharded_kinds().into_iter();
+        let kinds = sharding::sharded_kinds(member).into_iter();
         let problems = kinds.map(|kind| Problem::of_service(kind.as_str(), "unknown", &reason));
         Self { problems: problems.collect(), ..Self::default() }
     }

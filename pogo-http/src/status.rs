@@ -385,24 +385,26 @@ pub(super) async fn show(
     // A parser's message can quote a secret in the file.
     let redact =
         |error| if access == Access::All { error } else { "see the member's log".to_owned() };
+    let unsupported = internal::inspect(supervisor, |node| node.unsupported_members()).await?;
+    let lost_quorum = internal::inspect(supervisor, |node| node.quorum_out_of_reach()).await?;
     let mut status =
         ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
             .with_services(services?.problems)
             .with_sharded(sharded, shards)
-            .with_list_conflicts(internal::list_conflicts(supervisor).await?)
-            .with_rollout(internal::rollout_problems(supervisor).await?)
-            .with_unreachable(&internal::unreachable_members(supervisor).await?)
-            .with_unsupported(&internal::unsupported_members(supervisor).await?)
+            .with_list_conflicts(internal::inspect(supervisor, |node| node.list_conflicts()).await?)
+            .with_rollout(internal::inspect(supervisor, |node| node.rollout_problems()).await?)
+            .with_unreachable(&internal::inspect(supervisor, internal::unreachable_members).await?)
+            .with_unsupported(&unsupported.unwrap_or_default())
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage)
-            .with_lost_quorum(&members, supervisor.quorum_out_of_reach().await?)
+            .with_lost_quorum(&members, lost_quorum)
             .with_quorum(&members, metrics.quorum)
             .with_blocked(&metrics.blocked_names);
     status.notices.extend(supervisor.crash_suspects().await?.map(|it| it.to_string()));
-    status.notices.extend(supervisor.fork_notice().await?);
-    status.notices.extend(internal::collection_notice(supervisor).await?);
-    status.notices.extend(internal::failover_notices(supervisor).await?);
-    status.notices.extend(internal::job_notices(supervisor).await?);
+    status.notices.extend(internal::inspect(supervisor, |node| node.fork_notice()).await?);
+    status.notices.extend(internal::inspect(supervisor, |node| node.collection_notice()).await?);
+    status.notices.extend(internal::inspect(supervisor, internal::failover_notices).await?);
+    status.notices.extend(internal::inspect(supervisor, internal::job_notices).await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));
     let status =
@@ -432,7 +434,7 @@ pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failur
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::runtime::entity_metrics::LARGE_STATE_REASON;
+    use pogo_core::runtime::internal::entity_metrics::LARGE_STATE_REASON;
     use serde_json::json;
 
     use super::*;

@@ -100,7 +100,7 @@ pub async fn trigger<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<Trig
     // Detect an outage now, while it is certain that nothing was triggered.
     read(supervisor, id).await?;
     let number = RandomState::new().hash_one(id);
-    let _raised = supervisor.raise(Signal { child: id.clone(), number });
+    let _raised = internal::raise(supervisor, Signal { child: id.clone(), number });
     let confirmation = async {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -205,7 +205,7 @@ fn is_scheduled(child: &ChildInfo) -> bool {
 
 /// Reads the child's stored state. Returns `None` unless it is the state of a schedule.
 async fn read<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<Option<Progress>, JobError> {
-    let json = timeout(READ_TIMEOUT, supervisor.stored_state(id))
+    let json = timeout(READ_TIMEOUT, internal::stored_state(supervisor, id))
         .await
         .map_err(|_elapsed| JobError::Unavailable(format!("no response within {READ_TIMEOUT:?}")))?
         .map_err(|error| JobError::Unavailable(error.to_string()))?;

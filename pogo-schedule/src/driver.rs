@@ -10,7 +10,10 @@ use futures_util::future::BoxFuture;
 use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
-    runtime::{BusyGuard, ChildContext, Exit, internal::schedule_meter},
+    runtime::{
+        BusyGuard, ChildContext, Exit,
+        internal::{self, schedule_meter},
+    },
 };
 use tokio::{
     sync::watch,
@@ -96,7 +99,7 @@ where
     cx.ready();
     // Without a supervisor, there are no triggers.
     if let Ok(supervisor) = cx.supervisor()
-        && let Ok(signals) = supervisor.signals().await
+        && let Ok(signals) = internal::signals(&supervisor).await
     {
         driver.signals.insert(signals).mark_changed();
     }

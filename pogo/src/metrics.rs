@@ -1,6 +1,6 @@
 //! Renders metrics in the Prometheus text format.
 
-use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
+use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor, internal};
 
 /// Returns the member's [`Metrics`](crate::monitor::Metrics) and the process's [`traffic_text`] in the
 /// Prometheus text format. Serve it as `text/plain; version=0.0.4`.
@@ -24,7 +24,7 @@ use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 pub async fn metrics_text<B>(member: &Supervisor<B>) -> Result<String, Stopped> {
     let metrics = member.metrics().await?;
     let registry = traffic_metrics();
-    metrics.register(&registry);
+    internal::register_metrics(&metrics, &registry);
     Ok(registry.to_string())
 }
 

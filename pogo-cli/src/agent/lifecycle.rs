@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo::{DrainReport, Event, EventItem, MemberStatus, MemberView, Supervisor};
-use pogo_core::runtime::EventFilter;
+use pogo_core::runtime::internal::{self, EventFilter};
 
 use super::shutdown::ShutdownSignal;
 
@@ -102,7 +102,7 @@ impl EventFilter for Drain {
 
 /// Waits until this member starts draining or its supervisor stops.
 async fn drain_begins(supervisor: &Supervisor) {
-    let mut events = supervisor.events().through(Drain);
+    let mut events = internal::filter_events(supervisor.events(), Drain);
     while let Some(item) = events.next().await {
         let is_shown = matches!(&item, EventItem::Snapshot(it) if it.members.iter().any(drains));
         if is_shown || matches!(item, EventItem::Event(_)) {

@@ -11,6 +11,7 @@ use pogo::{
     entity::{Context, Entity, Handlers, Reply},
     http::Server,
 };
+use pogo_core::runtime::internal;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
@@ -162,7 +163,7 @@ fn state_is_set_from_a_file_or_a_snapshot_and_a_failed_revival_says_so() {
     let gateway = Service::start(member("repairs", "b"));
     wait_for("the kind is known as an entity", || {
         let id = "account/ada".parse().unwrap();
-        gateway.runtime.block_on(gateway.member.is_entity(&id)).unwrap().then_some(())
+        gateway.runtime.block_on(internal::is_entity(&gateway.member, &id)).unwrap().then_some(())
     });
     assert!(set(&gateway, 1, "7").contains("does not run the kind"));
 }

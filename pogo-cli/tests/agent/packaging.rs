@@ -8,7 +8,7 @@ use std::{
 
 use pogo_core::{
     membership::Storage,
-    runtime::{Metrics, entity_metrics::TurnOutcome},
+    runtime::{Metrics, internal::entity_metrics::TurnOutcome},
 };
 use serde_json::{Value, json};
 

@@ -8,6 +8,7 @@ use super::{
     reload::{ALLOW_SHELL, Member},
 };
 use pogo::{Supervisor, http};
+use pogo_core::runtime::internal;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 /// Generates a self-signed CA certificate for `name`, as `openssl req -x509` does.
@@ -81,7 +82,7 @@ async fn https_only_member(name: &str, [cert, key]: &[String; 2]) -> (String, ht
     let supervisor = builder.http(url.clone()).start().await.unwrap();
     supervisor.ready().await.unwrap();
     // The first acceptor receives every stream.
-    let mut streams = supervisor.accept_raw_streams();
+    let mut streams = internal::accept_raw_streams(&supervisor);
     tokio::spawn(async move { while streams.recv().await.is_some() {} });
     let interface = http::Interface::new(address, settings);
     interface.open(supervisor.over());

@@ -9,6 +9,7 @@ use std::{
 };
 
 use pogo::{MemberName, Supervisor, membership::Stream};
+use pogo_core::runtime::internal;
 use pogo_test_support::{by_tier, record_latency};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, split},
@@ -62,11 +63,12 @@ impl Pair {
     /// Returns both ends of a new stream.
     fn open(&self) -> (Stream, Stream) {
         let caller = self.caller.clone();
-        let mut incoming = self.callee.accept_raw_streams();
+        let mut incoming = internal::accept_raw_streams(&self.callee);
 
         run(&self.runtime, async move {
             let receiver = MemberName::new("callee").expect("a valid name");
-            let outbound = caller.open_raw_stream(&receiver).await.expect("failed to open stream");
+            let outbound =
+                internal::open_raw_stream(&caller, &receiver).await.expect("failed to open stream");
             (outbound, incoming.recv().await.expect("the member has stopped"))
         })
     }

@@ -359,7 +359,7 @@ impl Node {
 #[cfg(feature = "runtime")]
 impl super::Inspect<'_> {
     /// Returns a notice for operators if this member cannot remove expired records.
-    pub(crate) fn collection_notice(self) -> Option<String> {
+    pub fn collection_notice(&self) -> Option<String> {
         let node = self.node();
         let (_, since) = node.collector.retained.as_ref()?;
         if node.now.mono.since(*since) < BLOCKED_AFTER {

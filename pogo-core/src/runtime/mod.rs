@@ -30,26 +30,6 @@ mod operations;
 mod primitives;
 mod simulation;
 
-/// Reserved for `pogo-entity` and `pogo-http`.
-#[doc(hidden)]
-pub mod entity_metrics {
-    pub use super::metrics::entities::{
-        RunMeter,
-        activity::{EntityLoad, KindActivity, Rates, STEP, STEPS, WINDOW},
-        totals::LARGE_STATE_BYTES,
-        turn::{HandlerIndex, TurnOutcome, TurnTime},
-    };
-    pub use crate::node::features::rollout::condition::LARGE_STATE_REASON;
-}
-
-#[doc(hidden)]
-pub use self::child::entity_support::{CommitKind, EntitySettings};
-#[doc(hidden)]
-pub use self::messages::events::filter::EventFilter;
-#[doc(hidden)]
-pub use self::metrics::registry::{MetricKind, MetricsRegistry};
-#[doc(hidden)]
-pub use self::operations::snapshot::scan::StateScan;
 /// Used by a [`Builder`] to open a backend from a URL.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,
@@ -82,7 +62,11 @@ pub use self::{
     messages::{
         command::PendingStream, events::Snapshot, response::Replied, stop_deadline::StopDeadline,
     },
-    metrics::{CallMetrics, Metrics, histogram::Histogram},
+    metrics::{
+        CallMetrics, Metrics,
+        histogram::Histogram,
+        registry::{MetricKind, MetricsRegistry},
+    },
     operations::{
         apply::{ApplyError, ApplyOptions, ApplyReport},
         loss::DataLoss,

@@ -9,7 +9,7 @@ use std::{
 use pogo_core::{
     id::Kind,
     node::Listing,
-    runtime::{ChildContext, Exit, RetireError, internal::job_notices},
+    runtime::{ChildContext, Exit, RetireError, internal},
 };
 use tokio::sync::watch;
 
@@ -54,7 +54,7 @@ async fn statuses(member: &Supervisor, count: usize) -> Vec<String> {
 /// Waits until the member has exactly one notice for each of `texts`.
 async fn has_notices(member: &Supervisor, texts: &[&str]) {
     eventually("the notices appear", || async {
-        let notices = job_notices(&member.over()).await.unwrap();
+        let notices = internal::inspect(member, internal::job_notices).await.unwrap();
         let are_equal = notices.len() == texts.len()
             && notices.iter().zip(texts).all(|(notice, text)| notice.contains(text));
         if are_equal { Ok(()) } else { Err(notices) }
@@ -95,7 +95,7 @@ async fn list_that_never_had_rows_has_no_notice() {
     let member = ready(alone().tasks_from("unused", INTERVAL, load, worker)).await;
 
     queries.wait_for(|count| *count > 2).await.unwrap();
-    assert_eq!(job_notices(&member.over()).await.unwrap(), [""; 0]);
+    assert_eq!(internal::inspect(&member, internal::job_notices).await.unwrap(), [""; 0]);
     assert_eq!(lines("set=unused stopped="), [""; 0]);
 }
 

@@ -12,7 +12,7 @@ use std::{
 use pogo_core::{
     memory::HubConfig,
     node::{Consistency, Status},
-    runtime::{Callable, Child, ChildContext, EntitySettings, Exit},
+    runtime::{Callable, Child, ChildContext, Exit, internal::EntitySettings},
     spec::{ChildSpec, Exclusivity, Shutdown},
 };
 use tokio::{
@@ -233,7 +233,7 @@ impl<const IS_SHARDED: bool> Child for Account<IS_SHARDED> {
 
     fn entity_settings(&self) -> Option<EntitySettings> {
         let settings = EntitySettings::new(Consistency::Deployment, |spec: ChildSpec| spec);
-        Some(pogo_core::runtime::internal::sharding::with_sharding(settings, IS_SHARDED))
+        Some(settings.with_sharding(IS_SHARDED))
     }
 
     async fn run(&self, (): (), _: ChildContext) -> Exit {

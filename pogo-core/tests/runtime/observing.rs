@@ -6,7 +6,10 @@ use futures_util::FutureExt;
 use pogo_core::{
     id::{ChildId, Kind},
     node::{ChildInfo, Event, Listing, PendingReason, Status},
-    runtime::{Batch, ChildContext, EventFilter, EventItem, Events, Snapshot, Stopped, WaitError},
+    runtime::{
+        Batch, ChildContext, EventItem, Events, Snapshot, Stopped, WaitError,
+        internal::{self, EventFilter},
+    },
     spec::Exclusivity,
 };
 use tokio::{sync::mpsc, task::coop};
@@ -102,7 +105,7 @@ impl EventFilter for RecordingFilter {
 async fn filter_sees_every_event_once_even_if_its_reader_lags() {
     let supervisor = ready(idle(alone())).await;
     let (sender, mut shown) = mpsc::unbounded_channel();
-    let mut events = supervisor.events().through(RecordingFilter(sender));
+    let mut events = internal::filter_events(supervisor.events(), RecordingFilter(sender));
     assert!(matches!(next(&mut events).await, EventItem::Snapshot(_)));
     assert!(matches!(shown.try_recv(), Ok(EventItem::Snapshot(_))));
     let specs = (0..4_000).map(|n| child("idle", &format!("c{n}"), &()));

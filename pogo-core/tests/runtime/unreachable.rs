@@ -269,7 +269,7 @@ fn spec() -> ChildSpec {
 }
 
 async fn problems(member: &Supervisor<MemoryOnly>) -> Vec<String> {
-    let found = internal::unreachable_members(&member.over()).await.unwrap();
+    let found = internal::inspect(member, internal::unreachable_members).await.unwrap();
     found.iter().map(|(name, reason)| format!("{name}: {reason}")).collect()
 }
 
@@ -343,7 +343,7 @@ async fn report_ends_when_the_member_leaves() {
 
     pair.b.shutdown().await;
     advance(5).await;
-    assert!(pair.a.signals().await.unwrap().borrow().is_empty());
+    assert!(internal::signals(&pair.a).await.unwrap().borrow().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

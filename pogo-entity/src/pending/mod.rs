@@ -26,7 +26,7 @@ use std::time::Duration;
 use pogo_core::{
     id::ChildId,
     invisible::Escaped,
-    runtime::{CallError, ChildStateError, Supervisor},
+    runtime::{CallError, ChildStateError, Supervisor, internal},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
@@ -64,7 +64,7 @@ pub struct Dropped {
 /// # Cancel safety
 /// This function is cancel safe.
 pub async fn items<B>(member: &Supervisor<B>, id: &ChildId) -> Result<Vec<Item>, ItemError> {
-    Ok(read(&member.detached(), id).await?.items().map(|(_, item)| item).collect())
+    Ok(read(&internal::detached(member), id).await?.items().map(|(_, item)| item).collect())
 }
 
 /// Drops or cancels the item with the [id](Item::id) `item`. [`ItemKind`] describes the consequences for each kind.
@@ -84,7 +84,7 @@ pub async fn drop_item<B>(
     id: &ChildId,
     item: &str,
 ) -> Result<Dropped, ItemError> {
-    let member = member.detached();
+    let member = internal::detached(member);
     let found = read(&member, id).await?.items().find(|(_, it)| it.id == item);
     let (place, item) = found.ok_or_else(|| ItemError::no_item(id, item))?;
     if let (Place::Inbox(channel), Some(sender)) = (place, &item.sender) {
@@ -163,7 +163,7 @@ async fn drop_while_paused(
         return Err(ItemError::refused(id, reason));
     }
     let edit = replacement::dropping(place).map_err(|error| ItemError::refused(id, error))?;
-    match member.set_raw_state(id, edit.into()).await {
+    match internal::set_raw_state(member, id, edit.into()).await {
         Ok(replaced) => Ok(replaced.fork),
         Err(ChildStateError::NotFound { id }) => Err(ItemError::NotFound { id }),
         Err(ChildStateError::Refused { id, reason }) => Err(ItemError::Refused { id, reason }),

@@ -8,7 +8,10 @@ use futures_util::{
 };
 use pogo_core::{
     invisible::Escaped,
-    runtime::{CallError, internal::sharding},
+    runtime::{
+        CallError,
+        internal::{self, sharding},
+    },
 };
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
@@ -123,7 +126,7 @@ impl Attempt {
         };
         // The order matters: if a successor settles these messages after the gate, that outdates the generation.
         // Even an available kind needs this proof, or an outdated instance would repeat its messages.
-        self.child.confirm().await.map_err(describe)?;
+        internal::confirm(&self.child).await.map_err(describe)?;
         let channel = &self.route.channel;
         let positions = channel.settled()..batch_end(&self.route);
         let messages = channel.items().iter().zip(positions).map(|(it, position)| Message {

@@ -16,8 +16,10 @@ use std::{
 use futures_util::future::AbortHandle;
 use pogo_core::runtime::{
     BusyGuard,
-    entity_metrics::HandlerIndex,
-    internal::sharding::{self, OutboxRetry, OutboxStatus},
+    internal::{
+        entity_metrics::HandlerIndex,
+        sharding::{self, OutboxRetry, OutboxStatus},
+    },
 };
 use tokio::{sync::Notify, time::Instant};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::runtime::{
     Exit,
-    entity_metrics::{HandlerIndex, TurnOutcome},
+    internal::entity_metrics::{HandlerIndex, TurnOutcome},
 };
 use tracing::Instrument;
 

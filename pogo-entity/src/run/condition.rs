@@ -5,9 +5,9 @@
 
 use std::{mem, time::Duration};
 
-use pogo_core::runtime::{
+use pogo_core::runtime::internal::{
     entity_metrics::{LARGE_STATE_BYTES, LARGE_STATE_REASON},
-    internal::sharding::is_hosted,
+    sharding::is_hosted,
 };
 use tokio::time::Instant;
 

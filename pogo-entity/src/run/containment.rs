@@ -3,6 +3,7 @@
 use std::{future::pending, panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
+use pogo_core::runtime::internal;
 
 use crate::{Cause, error::Failure, handlers::report_panic, kind::EntityChild};
 
@@ -17,7 +18,7 @@ pub(super) async fn contain<T>(
     let expired = async {
         match child.supervisor() {
             // The child's own clock jumps ahead if a test has paused it.
-            Ok(member) => Box::pin(member.sleep(limit)).await,
+            Ok(member) => Box::pin(internal::sleep(&member, limit)).await,
             Err(_) => pending().await,
         }
     };
@@ -30,7 +31,7 @@ pub(super) async fn contain<T>(
             let reason = format!(
                 "the handler {handler:?} was cancelled after {limit:.0?}, and its changes were discarded: move slow work into an effect"
             );
-            child.report_failed_handler(reason.clone());
+            internal::report_failed_handler(child, reason.clone());
             Err(Failure::permanent(Cause::TimedOut, reason))
         }
     }

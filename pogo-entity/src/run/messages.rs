@@ -6,8 +6,7 @@ use pogo_core::{
     mutant::is_mutated,
     runtime::{
         ChildError, Exit, ReplyTo,
-        entity_metrics::TurnOutcome,
-        internal::{is_live, sharding::is_hosted},
+        internal::{self, entity_metrics::TurnOutcome, is_live, sharding::is_hosted},
     },
 };
 use serde_json::value::{RawValue, to_raw_value};
@@ -131,7 +130,7 @@ impl Runner<'_> {
             return Ok(Ok(()));
         }
 
-        let confirmed = self.commits.during(pin!(self.child.confirm())).await?;
+        let confirmed = self.commits.during(pin!(internal::confirm(&self.child))).await?;
         Ok(confirmed.map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string())))
     }
 
@@ -242,7 +241,7 @@ impl Runner<'_> {
             message.name,
             self.child.id()
         );
-        self.child.report_failed_handler(reason.clone());
+        internal::report_failed_handler(&self.child, reason.clone());
         self.refuse(DeliveryError::Failed { reason, cause: Cause::Crashed })
     }
 
@@ -255,7 +254,10 @@ impl Runner<'_> {
         if let Err(failure) = self.commits.draft.reserve(ROW_BYTES + MARKER_BYTES) {
             return Ok(Err(failure));
         }
-        self.commits.draft.inbox.set_started_by(&batch.header, self.child.supervisor()?.boot());
+        self.commits
+            .draft
+            .inbox
+            .set_started_by(&batch.header, internal::boot(&self.child.supervisor()?));
         self.record_sender(batch);
         self.commits.mark_dirty(Origin::Entity);
         if let Err(failure) = self.store_draft().await? {

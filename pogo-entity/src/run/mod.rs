@@ -17,7 +17,10 @@ use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{ChildError, Exit, ReplyTo, StateError, internal::sharding},
+    runtime::{
+        ChildError, Exit, ReplyTo, StateError,
+        internal::{self, sharding},
+    },
     spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
@@ -71,7 +74,7 @@ impl Ids {
         self.issued += 1;
         let mut hasher = Xxh3Default::new();
         // The boot id is random, and the id of a run is unique within its process.
-        let boot = child.supervisor().ok().and_then(|it| it.boot());
+        let boot = child.supervisor().ok().and_then(|member| internal::boot(&member));
         let mask = if is_mutated("homes share run ids") { u64::MAX >> 1 } else { u64::MAX };
         (boot, child.run().get() & mask, self.issued).hash(&mut hasher);
         UniqueId(hasher.digest128())
@@ -135,8 +138,12 @@ impl<'a> Runner<'a> {
         let settings = kind.settings();
         let relay = Relay::new(Arc::clone(kind), child.clone());
         let labels = kind.table().labels().into_iter();
-        let meter =
-            Meter::new(child.supervisor()?.meter_entity(settings.kind, labels, child.id().clone()));
+        let meter = Meter::new(internal::meter_entity(
+            &child.supervisor()?,
+            settings.kind,
+            labels,
+            child.id().clone(),
+        ));
         Ok(Self {
             kind,
             settings,

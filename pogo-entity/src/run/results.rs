@@ -1,6 +1,9 @@
 //! The turns for the results of an entity's own messages and effects.
 
-use pogo_core::runtime::{ChildError, Exit, entity_metrics::TurnOutcome};
+use pogo_core::runtime::{
+    ChildError, Exit,
+    internal::{self, entity_metrics::TurnOutcome},
+};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
@@ -128,7 +131,10 @@ impl Runner<'_> {
         if let Ok(Err(error)) = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get())
             && matches!(to, Target::Entity { .. })
         {
-            self.child.report_dead_letter(format!("{:?} to {to}: {:.500}", item.name, error.get()));
+            internal::report_dead_letter(
+                &self.child,
+                format!("{:?} to {to}: {:.500}", item.name, error.get()),
+            );
         }
     }
 }

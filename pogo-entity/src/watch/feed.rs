@@ -10,7 +10,7 @@ use std::{
 
 use pogo_core::{
     id::ChildId,
-    runtime::{CallError, Stopped, Supervisor},
+    runtime::{CallError, Stopped, Supervisor, internal},
 };
 use serde_json::value::to_raw_value;
 use tokio::{sync::Notify, task::AbortHandle};
@@ -113,7 +113,7 @@ impl Subscription {
 
 impl Feed {
     fn find_or_start(entity: &Arc<Reference>, request: &Request) -> Arc<Self> {
-        let all = entity.client.member.extension::<Feeds>();
+        let all = internal::extension::<_, Feeds>(&entity.client.member);
         let key = (entity.id().clone(), request.name().to_owned(), request.args.get().to_owned());
         // Declared before the guard, because dropping a feed takes the same lock.
         let existing;
@@ -239,7 +239,7 @@ impl Reader {
 
     /// Gives `response` to every stream, including those that begin within `time`.
     async fn publish_for(&self, response: &Response, time: Duration) {
-        let mut elapsed = pin!(self.member().sleep(time));
+        let mut elapsed = pin!(internal::sleep(self.member(), time));
         loop {
             let served = lock(&self.shared.state).subscriptions;
             self.shared.publish(response.clone(), served);
@@ -258,8 +258,8 @@ impl Reader {
             // An abandoned call is not counted as a timeout, so the renewal comes first.
             let result = tokio::select! {
                 biased;
-                result = self.entity.existing.call(&request).within(RENEWAL * 2).long_poll() => result,
-                () = self.member().sleep(RENEWAL) => continue,
+                result = internal::long_poll(self.entity.existing.call(&request).within(RENEWAL * 2)) => result,
+                () = internal::sleep(self.member(), RENEWAL) => continue,
             };
             self.version = None;
             match result {
@@ -293,13 +293,13 @@ impl Reader {
         tokio::select! {
             biased;
             Ok(()) = created => {}
-            () = member.sleep(RENEWAL) => {}
+            () = internal::sleep(member, RENEWAL) => {}
         }
     }
 
     async fn back_off(&mut self) {
         self.pause = (self.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
-        self.member().sleep(self.pause).await;
+        internal::sleep(self.member(), self.pause).await;
     }
 
     fn member(&self) -> &Supervisor<()> {

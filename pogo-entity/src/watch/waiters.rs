@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::ReplyTo;
+use pogo_core::runtime::{ReplyTo, internal};
 use serde::{Deserialize, Serialize};
 
 use crate::{Response, protocol::channel::UniqueId};
@@ -38,7 +38,7 @@ impl Waiters {
         if wait.seen != Some(self.version) {
             return to.send(Response::Version(Box::new(self.version)));
         }
-        to.allow_stop();
+        internal::allow_stop(&to);
         self.waiting.retain(ReplyTo::is_wanted);
         self.waiting.push(to);
     }

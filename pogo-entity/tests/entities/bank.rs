@@ -11,7 +11,7 @@ use std::{
 use pogo_core::{
     id::{ChildId, IdError},
     node::ChildInfo,
-    runtime::{ChildKinds, Supervisor},
+    runtime::{ChildKinds, Supervisor, internal},
 };
 use pogo_entity::{Context, Delivery, EffectId, Entity, EntityError, EntityRef, Handlers, Reply};
 use pogo_sim::{
@@ -260,7 +260,8 @@ impl Bank {
     }
 
     pub(crate) fn stored(&mut self, name: &str) -> Value {
-        let bytes = self.on_child(name, async |it, id| it.stored_state(&id).await).unwrap();
+        let bytes =
+            self.on_child(name, async |it, id| internal::stored_state(&it, &id).await).unwrap();
         bytes.map_or(Value::Null, |it| serde_json::from_slice(&it).unwrap())
     }
 

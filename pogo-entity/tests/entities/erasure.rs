@@ -1,6 +1,6 @@
 //! What a deletion leaves in the checkpoint.
 
-use pogo_core::node::Status;
+use pogo_core::{node::Status, runtime::internal};
 use pogo_entity::Entity;
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ fn replies_from_before_a_deletion_are_erased_if_the_entity_is_created_again() {
     let mut cluster = Cluster::new();
     let stored = |cluster: &mut Cluster| {
         let member = cluster.member();
-        let read = async move { member.stored_state(&id()).await };
+        let read = async move { internal::stored_state(&member, &id()).await };
         serde_json::from_slice::<Value>(&cluster.sim.block_on(read).unwrap().unwrap().unwrap())
             .unwrap()
     };

@@ -98,7 +98,7 @@ pub(crate) fn lookup(
         let prefix = format!("{id:?}: ");
         shard.unhealthy = shard.unhealthy.map(|it| it.trim_start_matches(&prefix).to_owned());
         if shard.unhealthy.is_none() {
-            member.stored_state(&id).await.unwrap()?;
+            internal::stored_state(&member, &id).await.unwrap()?;
         }
         shard.status = if is_idle { Status::Idle } else { Status::Running };
         shard.id = id;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pogo_core::{
-    runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError},
+    runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError, internal},
     spec::{Args, ChildSpec},
 };
 use pogo_entity::{Entity, EntityError, EntityKind};
@@ -147,7 +147,7 @@ async fn entity_adopts_the_state_of_a_hand_written_child() {
     let member = after_hand_written_child("adopted", state.clone()).await;
     let account = Account::named(&member, "a").unwrap();
     assert_eq!(account.read(Account::get, 0.0).within(MINUTE).await.unwrap().sum, 7);
-    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    let stored = internal::stored_state(&member, &id()).await.unwrap().unwrap();
     assert_eq!(
         serde_json::from_slice::<Value>(&stored).unwrap(),
         json!({"entity_format": 1, "state": state})
@@ -163,7 +163,7 @@ async fn undecodable_state_is_reported_and_left_unchanged_until_it_is_replaced()
         account.write(Account::add, Then::Reply).await,
         "`$.sum`: invalid type: string, expected u64",
     );
-    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    let stored = internal::stored_state(&member, &id()).await.unwrap().unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap(), state);
     member.set_state(&id(), &crate::replacement::account(7)).await.unwrap();
     assert_eq!(account.read(Account::get, 0.0).within(MINUTE).await.unwrap().sum, 7);
@@ -177,7 +177,7 @@ async fn checkpoint_with_damaged_records_is_not_replaced() {
     let error = error.to_string();
     assert!(error.contains("damaged") && error.contains("$.outbox"), "{error}");
     assert!(!error.contains("secret"), "{error}");
-    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    let stored = internal::stored_state(&member, &id()).await.unwrap().unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap(), state);
 }
 

@@ -8,7 +8,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use pogo_core::{
     node::Status,
-    runtime::{MemoryOnly, Supervisor},
+    runtime::{MemoryOnly, Supervisor, internal},
 };
 use pogo_entity::{Cause, DeliveryError, Entity};
 use pogo_sim::plan::{Op, StoreOp};
@@ -308,7 +308,7 @@ async fn settled_size(member: &Supervisor<MemoryOnly>, name: &str, balance: i64)
     let mut polls = tokio::time::interval(SECOND / 20);
     for _ in 0..6_000 {
         polls.tick().await;
-        let Ok(Some(bytes)) = member.stored_state(purse.id()).await else { continue };
+        let Ok(Some(bytes)) = internal::stored_state(member, purse.id()).await else { continue };
         let stored: Value = serde_json::from_slice(&bytes).unwrap();
         if stored["entity_format"] == 1 && stored["state"]["balance"] == balance {
             return bytes.len();

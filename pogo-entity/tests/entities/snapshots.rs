@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pogo_core::{
     id::ChildId,
-    runtime::{ChildKinds, ClusterSnapshot, RestoreOptions, RestoreReport},
+    runtime::{ChildKinds, ClusterSnapshot, RestoreOptions, RestoreReport, internal},
     spec::{ChildSpec, Exclusivity},
 };
 use pogo_entity::{Context, Entity, Handlers, Reply};
@@ -285,7 +285,7 @@ fn save_under_load<const QUORUM: bool>(backend: BackendKind) -> Vec<ClusterSnaps
 /// Returns the checkpoints of the wallets in a snapshot.
 fn checkpoints(snapshot: &ClusterSnapshot) -> Vec<Value> {
     let ids = (0..COUNT).map(|at| format!("wallet/{at}").parse().unwrap());
-    let states = ids.filter_map(|id| snapshot.saved_child(&id)?.saved_state());
+    let states = ids.filter_map(|id| internal::saved_child(snapshot, &id)?.saved_state());
     states.map(|it| serde_json::from_slice(&it).unwrap()).collect()
 }
 
@@ -307,7 +307,7 @@ fn restores_the_same_total<const QUORUM: bool>(source: BackendKind) {
         let mut target = wallets::<QUORUM>(BackendKind::Hub, 3);
         let report = restore(&mut target, &snapshot, |_| ());
         // A message may have created a wallet that had no state yet.
-        let is_empty = |id| snapshot.saved_child(id).unwrap().saved_state().is_none();
+        let is_empty = |id| internal::saved_child(&snapshot, id).unwrap().saved_state().is_none();
         assert!(report.skipped.iter().all(is_empty), "{report:?}");
         target.run_for(SECOND * 10).unwrap();
         let after = save(&mut target);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use pogo_core::runtime::internal;
 use pogo_entity::{Cause, EntityError};
 use pogo_sim::plan::{BackendKind, Op};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 /// Returns the first attempt of a write from another caller, and its repetition.
 fn attempts(bank: &mut Bank, act: &Act) -> [Value; 2] {
     let member = bank.member();
-    let now = bank.sim.block_on(async move { member.now() }).unwrap();
+    let now = bank.sim.block_on(async move { internal::now(&member) }).unwrap();
     let deadline = (now + SECOND * 5).duration_since(UNIX_EPOCH).unwrap().as_millis();
     [false, true].map(|repeat| {
         let ticket =

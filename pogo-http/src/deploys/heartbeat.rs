@@ -12,7 +12,7 @@ use std::{
 use axum::{Json, extract::State};
 use pogo_core::{
     node::Signal,
-    runtime::{Stopped, Supervisor},
+    runtime::{Stopped, Supervisor, internal},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ pub(super) fn renew(api: &Interface, id: u64) {
         let (sender, mut beats) = mpsc::channel(1);
         active.insert(id, sender);
         drop(active);
-        let signal = supervisor.raise(Signal { child, number: id });
+        let signal = internal::raise(supervisor, Signal { child, number: id });
         api.spawn(async move {
             while timeout(TIMEOUT, beats.recv()).await == Ok(Some(())) {}
             drop(signal);
@@ -79,6 +79,6 @@ pub(super) fn renew(api: &Interface, id: u64) {
 
 /// Returns the ids of the deploys that a command is driving, through any member.
 pub(super) async fn active(supervisor: &Supervisor<()>) -> Result<BTreeSet<u64>, Stopped> {
-    let signals = supervisor.signals().await?.borrow().clone();
+    let signals = internal::signals(supervisor).await?.borrow().clone();
     Ok(signals.iter().filter(|it| it.child.as_str() == RECIPIENT).map(|it| it.number).collect())
 }

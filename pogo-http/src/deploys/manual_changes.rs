@@ -12,7 +12,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::ChildId,
     invisible::Escaped,
-    runtime::{SnapshotError, Supervisor},
+    runtime::{SnapshotError, Supervisor, internal},
 };
 use tokio::time::timeout;
 
@@ -37,9 +37,10 @@ pub(super) async fn clear(supervisor: &Supervisor<()>) {
 }
 
 async fn write(supervisor: &Supervisor<()>, value: Option<Bytes>) -> Result<(), SnapshotError> {
-    let stored = supervisor.deploy_record(MARKER_SLOT).await?;
+    let stored = internal::deploy_record(supervisor, MARKER_SLOT).await?;
     if stored.as_ref().is_some_and(|it| it.value.is_some()) != value.is_some() {
-        supervisor.replace_deploy_record(MARKER_SLOT, stored.map(|it| it.stamp), value).await?;
+        internal::replace_deploy_record(supervisor, MARKER_SLOT, stored.map(|it| it.stamp), value)
+            .await?;
     }
     Ok(())
 }
@@ -49,7 +50,7 @@ pub(super) async fn find(
     supervisor: &Supervisor<()>,
     deploys: &[Deploy],
 ) -> Result<BTreeSet<ChildId>, ApiError> {
-    let marker = supervisor.deploy_record(MARKER_SLOT).await?.and_then(|it| it.value);
+    let marker = internal::deploy_record(supervisor, MARKER_SLOT).await?.and_then(|it| it.value);
     let first = marker.and_then(|it| std::str::from_utf8(&it).ok()?.parse().ok());
     let specs = supervisor.specs().await?;
     // The latest deploy has deleted those of these changes that were out of date by then.

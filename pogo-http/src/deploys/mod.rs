@@ -13,7 +13,7 @@ use axum::{Extension, Json, body::Body, extract::State, http::HeaderMap};
 use pogo_core::{
     id::ChildId,
     record::{Record, Stamp},
-    runtime::{Stopped, Supervisor},
+    runtime::{Stopped, Supervisor, internal},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ pub(super) async fn store(
 }
 
 async fn read(supervisor: &Supervisor<()>) -> Result<(Vec<Option<Stamp>>, Vec<Slot>), ApiError> {
-    let records = supervisor.deploy_records(SLOTS).await?;
+    let records = internal::deploy_records(supervisor, SLOTS).await?;
     let stamps = records.iter().map(|it| it.as_ref().map(|record| record.stamp)).collect();
     let decode = |record: Option<Record>| Slot::decode(record.and_then(|it| it.value).as_deref());
     let slots = spawn_blocking(move || records.into_iter().map(decode).collect()).await;

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use pogo_core::{
     membership::MembershipError,
-    runtime::{SnapshotError, Stopped, Supervisor},
+    runtime::{SnapshotError, Stopped, Supervisor, internal},
 };
 use tokio::{
     sync::Mutex,
@@ -68,7 +68,7 @@ async fn repair_if_lost(api: Interface, deploy: Deploy, mut written: Written) {
     let Ok(supervisor) = api.supervisor() else { return };
     for check in 0..CHECKS {
         sleep(FIRST_CHECK * (1 << check)).await;
-        let Ok(stored) = supervisor.deploy_record(written.slot).await else { return };
+        let Ok(stored) = internal::deploy_record(supervisor, written.slot).await else { return };
         let stored = stored.and_then(|it| it.value);
         if stored != written.value {
             let _turn = api.deploy_writer().0.lock().await;
@@ -100,7 +100,12 @@ async fn try_store(
     };
     let (id, writes) = spawn_blocking(plan).await.or(Err(Stopped))?;
     let write = |slot: usize, value| {
-        supervisor.replace_deploy_record(slot, stamps.get(slot).copied().flatten(), value)
+        internal::replace_deploy_record(
+            supervisor,
+            slot,
+            stamps.get(slot).copied().flatten(),
+            value,
+        )
     };
     let mut writes = writes.into_iter();
     let Some((slot, value)) = writes.next() else { return Ok(None) };
@@ -163,7 +168,7 @@ mod tests {
         let (stamps, _) = read(member).await.unwrap();
         let slot = stamps.iter().position(Option::is_some).unwrap();
         let winner = Some(deploy(id + 1, "mail").encode());
-        assert!(member.replace_deploy_record(slot, stamps[slot], winner).await.unwrap());
+        assert!(internal::replace_deploy_record(member, slot, stamps[slot], winner).await.unwrap());
         let both = [deploy(id + 1, "mail"), deploy(id, "api")];
         let repaired = async { while crate::deploys::all(member).await.unwrap() != both {} };
         tokio::time::timeout(Duration::from_secs(30), repaired).await.unwrap();

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use pogo_core::runtime::Supervisor;
+use pogo_core::runtime::{Supervisor, internal};
 use pogo_entity::{
     Cause, Entity, EntityError,
     untyped::{ARGS_BYTES, PublicHandler, with_key_alias},
@@ -87,7 +87,7 @@ impl<E: Entity> EntityRoutes<E> {
         };
 
         Ok(Self {
-            member: member.detached(),
+            member: internal::detached(member),
             handlers: handlers.iter().map(find).collect::<Result<_, _>>()?,
             body_limit: DEFAULT_BODY_LIMIT,
             entity: PhantomData,

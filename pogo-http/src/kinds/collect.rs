@@ -22,8 +22,11 @@ use pogo_core::{
     node::{MemberView, Status},
     runtime::{
         Supervisor,
-        entity_metrics::{KindActivity, WINDOW},
-        internal::sharding,
+        internal::{
+            self,
+            entity_metrics::{KindActivity, WINDOW},
+            sharding,
+        },
     },
     shard::shard_kind,
 };
@@ -95,7 +98,7 @@ async fn count_children(
     supervisor: &Supervisor<()>,
 ) -> Result<BTreeMap<String, KindSummary>, ApiError> {
     let mut kinds = BTreeMap::new();
-    for (kind, counts) in supervisor.kind_counts().await? {
+    for (kind, counts) in internal::inspect(supervisor, |node| node.kind_counts()).await? {
         let with = |status: Status| counts.by_status.get(status.name()).copied().unwrap_or(0);
         let running = with(Status::Running);
         let idle = with(Status::Idle);
@@ -104,7 +107,7 @@ async fn count_children(
         let summary = KindSummary { running, idle, other, unhealthy, ..KindSummary::default() };
         kinds.insert(kind.to_string(), summary);
     }
-    for kind in supervisor.entity_kinds().await? {
+    for kind in internal::inspect(supervisor, |node| node.entity_kinds()).await? {
         kinds.entry(kind.to_string()).or_default().is_entity = true;
     }
     for sharded in supervisor.count_sharded().await? {
@@ -129,7 +132,7 @@ fn may_run_entities(member: &MemberView, kinds: &BTreeMap<String, KindSummary>) 
 }
 
 fn report(supervisor: &Supervisor<()>) -> Report {
-    let mut report = supervisor.entity_activity();
+    let mut report = internal::entity_activity(supervisor);
     let (counts, limit) = sharding::places(supervisor);
     let used = counts.values().sum();
 
@@ -145,7 +148,7 @@ async fn query(supervisor: &Supervisor<()>, member: &MemberView) -> io::Result<R
     if member.is_me {
         return Ok(report(supervisor));
     }
-    let mut stream = supervisor.open_raw_stream(&member.id.name).await?;
+    let mut stream = internal::open_raw_stream(supervisor, &member.id.name).await?;
     Service::Kinds.write(&mut stream).await?;
     send(&mut stream, serde_json::to_vec(&())?).await?;
     receive(&mut stream).await

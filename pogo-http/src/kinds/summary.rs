@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::ChildId,
-    runtime::entity_metrics::{KindActivity, Rates, STEP, STEPS},
+    runtime::internal::entity_metrics::{KindActivity, Rates, STEP, STEPS},
 };
 
 use super::{BusyEntity, HandlerSummary, KindSummary, Sample};

@@ -11,7 +11,7 @@ use std::{
 
 use axum::{body::to_bytes, http::StatusCode, response::Response};
 use futures_util::{StreamExt, stream};
-use pogo_core::{id::MemberName, node::MemberView};
+use pogo_core::{id::MemberName, node::MemberView, runtime::internal};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -80,7 +80,7 @@ pub(crate) async fn collect(
     let history = Arc::clone(api.history());
     let child = request.child.clone();
     let holders =
-        api.supervisor()?.beside_sieves(move || history.holders(&child)).await?.into_iter();
+        internal::inspect(api.supervisor()?, move |_| history.holders(&child)).await?.into_iter();
     let exited =
         holders.filter(|(name, at)| !members.iter().any(|it| has_run_since(it, name, *at)));
     let exited = exited.map(|(name, _)| name.to_string()).collect();

@@ -15,7 +15,7 @@ use std::{cmp::Reverse, io, sync::Arc, time::Duration};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::{MemberStatus, Stream},
-    runtime::Supervisor,
+    runtime::{Supervisor, internal},
 };
 use tokio::{io::AsyncWriteExt, sync::watch, time::timeout};
 
@@ -69,7 +69,7 @@ async fn copy_to(
     peer: &MemberName,
     buffers: &[(ChildId, Vec<Arc<Line>>)],
 ) -> io::Result<()> {
-    let mut stream = supervisor.open_raw_stream(peer).await?;
+    let mut stream = internal::open_raw_stream(supervisor, peer).await?;
     Service::OutputHandover.write(&mut stream).await?;
     stream.flush().await?;
     receive::<()>(&mut stream).await?;

@@ -22,7 +22,7 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::Stream,
-    runtime::Supervisor,
+    runtime::{Supervisor, internal},
 };
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use tokio::{
@@ -78,7 +78,7 @@ async fn send(
 ) -> io::Result<(StatusCode, Stream)> {
     let json = serde_json::to_vec(request)?;
     let length = u16::try_from(json.len()).map_err(io::Error::other)?;
-    let mut stream = supervisor.open_raw_stream(member).await?;
+    let mut stream = internal::open_raw_stream(supervisor, member).await?;
     let closed = |_error: io::Error| {
         io::Error::other("it closed the stream, so it may run version 0.1.0 or have no HTTP API")
     };

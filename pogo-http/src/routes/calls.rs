@@ -10,7 +10,10 @@ use axum::{
 };
 use pogo_core::{
     id::FencingToken,
-    runtime::{CallError, internal::sharding},
+    runtime::{
+        CallError,
+        internal::{self, sharding},
+    },
     spec::limits::CALL_BYTES,
 };
 use serde::{Deserialize, Serialize, de::IgnoredAny};
@@ -67,7 +70,7 @@ pub(crate) async fn call(
     let body = read_body(&headers, body, CALL_BYTES).await?;
     let request: Box<RawValue> = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request("bad_json", error.to_string()))?;
-    let is_entity = supervisor.is_entity(&id).await?;
+    let is_entity = internal::is_entity(supervisor, &id).await?;
     if is_entity {
         check_entity_request(&request)?;
     }

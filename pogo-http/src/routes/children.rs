@@ -51,7 +51,7 @@ pub(crate) async fn list(
 pub(crate) async fn awaited(
     State(api): State<Interface>,
 ) -> Result<Json<Vec<ChildInfo>>, ApiError> {
-    Ok(Json(api.supervisor()?.awaited_children().await?))
+    Ok(Json(internal::inspect(api.supervisor()?, |node| node.awaited_children()).await?))
 }
 
 /// The response of `/v1/count`, which lets benchmarks count children without fetching the list.
@@ -222,7 +222,7 @@ pub(crate) async fn start(
     if !(query.dry_run || query.all_or_nothing && refuse_all_if_any_invalid(&mut outcomes)) {
         let batch = if query.all_or_nothing { Batch::AllOrNothing } else { Batch::EachAlone };
         let mode = if query.replace { StartMode::StartOrReplace } else { StartMode::Start };
-        let mut started = supervisor.start_batch(good, mode, batch).await.into_iter();
+        let mut started = internal::start_batch(supervisor, good, mode, batch).await.into_iter();
         for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
             outcome.set(started.next().map_or_else(|| Err(Stopped.into()), |it| Ok(it?)));
         }

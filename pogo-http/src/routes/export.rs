@@ -12,7 +12,10 @@ use axum::{
     routing::get,
 };
 use futures_util::stream;
-use pogo_core::id::{ChildId, Kind};
+use pogo_core::{
+    id::{ChildId, Kind},
+    runtime::internal::{self, sharding},
+};
 use pogo_entity::{Scan, ScanError};
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
@@ -66,14 +69,14 @@ async fn export(
 /// Refuses a misspelt kind, whose empty export would look like a success. No member that runs the kind has to be live.
 async fn check_kind(api: &Interface, kind: &Kind) -> Result<(), ApiError> {
     let supervisor = api.supervisor()?;
-    if supervisor.known_sharded_kinds().contains(kind) {
+    if sharding::sharded_kinds(supervisor).contains(kind) {
         return Ok(());
     }
 
     let prefix = format!("{kind}/");
     // An id such as `account/ada` would pass for its kind.
     let is_registered = !kind.as_str().contains('/')
-        && supervisor.is_entity(&ChildId::new(prefix.as_str())?).await?;
+        && internal::is_entity(supervisor, &ChildId::new(prefix.as_str())?).await?;
     if is_registered || !supervisor.children_page(&prefix, None, 1).await?.is_empty() {
         return Ok(());
     }

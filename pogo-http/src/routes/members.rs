@@ -53,7 +53,7 @@ pub(crate) async fn list(
     } else {
         None
     };
-    let loads = internal::member_loads(supervisor).await?;
+    let loads = internal::inspect(supervisor, |node| node.member_loads()).await?;
     let here = supervisor.members().await?.into_iter().map(|member| Listed::Here {
         degraded: degraded.take_if(|_| member.is_me),
         load: loads.get(&member.id.name).copied(),
@@ -61,7 +61,7 @@ pub(crate) async fn list(
     });
 
     let gone = if query.gone { api.gone().list() } else { Vec::new() };
-    let forgotten = internal::forgotten_names(supervisor).await?;
+    let forgotten = internal::inspect(supervisor, |node| node.forgotten_names()).await?;
     let gone = gone.into_iter().map(|it| Listed::Gone(it.with_forgotten(&forgotten)));
     Ok(Json(here.chain(gone).collect()))
 }
@@ -153,7 +153,7 @@ pub(crate) async fn drain(
     let member = name.to_string();
     let supervisor = api.supervisor()?;
     let within = within.or_else(|| api.drain()).unwrap_or_else(|| supervisor.drain_timeout());
-    let outcome = supervisor.request_drain(&name, within).await?;
+    let outcome = internal::request_drain(supervisor, &name, within).await?;
     let Some(report) = outcome else {
         // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };

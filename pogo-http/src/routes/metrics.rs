@@ -7,7 +7,10 @@ use axum::{
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use pogo_core::runtime::{EventItem, MetricKind, MetricsRegistry, Supervisor, internal::sharding};
+use pogo_core::runtime::{
+    EventItem, MetricKind, MetricsRegistry, Supervisor,
+    internal::{self, sharding},
+};
 use tokio::time::timeout;
 
 use super::services::READ_TIMEOUT;
@@ -27,7 +30,7 @@ impl Missed {
 
 pub(crate) async fn show(State(api): State<Interface>) -> Result<Response, ApiError> {
     let registry = MetricsRegistry::default();
-    api.supervisor()?.metrics().await?.register(&registry);
+    internal::register_metrics(&api.supervisor()?.metrics().await?, &registry);
     let help = "Events that the HTTP API missed because it lagged.";
     let missed = api.missed().0.load(Ordering::Relaxed);
     registry.add(MetricKind::Counter, "pogo_events_missed_total", help, missed);

@@ -15,7 +15,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::Stream,
     node::MemberView,
-    runtime::Supervisor,
+    runtime::{Supervisor, internal},
     spec::ChildSpec,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -60,7 +60,7 @@ pub(crate) async fn check(
     // The routes that start children report invalid specs.
     let valid = batch::split(&body)?.into_iter().filter_map(|spec| batch::read(spec).ok());
     let specs: Vec<_> = valid.map(|(spec, _)| Arc::new(spec)).collect();
-    let matching = supervisor.eligible_members(&specs).await?;
+    let matching = internal::eligible_members(supervisor, &specs).await?;
     let mut open = Vec::with_capacity(specs.len());
     for (spec, matching) in specs.into_iter().zip(matching) {
         let reason = matching.as_ref().err().map(ToString::to_string);
@@ -110,7 +110,7 @@ async fn query(
     if member.is_me {
         return check_locally(supervisor.clone(), specs).await;
     }
-    let mut stream = supervisor.open_raw_stream(&member.id.name).await?;
+    let mut stream = internal::open_raw_stream(supervisor, &member.id.name).await?;
     Service::Preflight.write(&mut stream).await?;
     send(&mut stream, serde_json::to_vec(&specs)?).await?;
     receive(&mut stream).await
@@ -132,7 +132,8 @@ async fn check_locally(
     supervisor: Supervisor<()>,
     specs: Vec<Arc<ChildSpec>>,
 ) -> io::Result<Rejections> {
-    let check = move || specs.iter().map(|spec| supervisor.accepts(spec).err()).collect();
+    let check =
+        move || specs.iter().map(|spec| internal::accepts(&supervisor, spec).err()).collect();
     spawn_blocking(check).await.map_err(io::Error::other)
 }
 

@@ -47,7 +47,7 @@ async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> 
 async fn rollout(api: State<Interface>) -> Result<&'static str, ApiError> {
     let ready = readyz(api.clone()).await?;
 
-    let reason = match internal::trial_stage(api.supervisor()?).await? {
+    let reason = match internal::inspect(api.supervisor()?, |node| node.probe_stage()).await? {
         TrialStage::Waiting => "the member has yet to start its share of the children",
         TrialStage::Failing => {
             "the member cannot run children that other members run: see `pogo status`"

@@ -24,7 +24,7 @@ pub(super) async fn add(
     filter: &Filter,
     children: &mut Vec<ChildInfo>,
 ) -> Result<(), ApiError> {
-    let kinds = member.known_sharded_kinds();
+    let kinds = sharding::sharded_kinds(member);
     // Rows have no labels, and are not local to a member.
     if kinds.is_empty() || filter.listing != Listing::Global || !filter.labels.is_empty() {
         return Ok(());

@@ -17,7 +17,7 @@ use futures_util::stream;
 use pogo_core::{
     id::Kind,
     node::{Ending, Event},
-    runtime::{EventItem, Events, Snapshot, Supervisor},
+    runtime::{EventItem, Events, Snapshot, Supervisor, internal},
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
@@ -154,7 +154,8 @@ impl<F: Encoder> Forwarder<F> {
                 }
             };
             if matches!(item, Some(EventItem::Snapshot(_) | EventItem::Event(Event::Member(_))))
-                && let Ok(kinds) = self.supervisor.entity_kinds().await
+                && let Ok(kinds) =
+                    internal::inspect(&self.supervisor, |node| node.entity_kinds()).await
             {
                 self.encoder.set_entity_kinds(kinds);
             }

@@ -8,7 +8,7 @@ use std::{
 
 use pogo_core::{
     id::{BootId, IdError},
-    runtime::{ChildKinds, Supervisor},
+    runtime::{ChildKinds, Supervisor, internal},
 };
 use pogo_entity::{Context, Entity, Handlers, Reply};
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use crate::{keyed_random::Draws, world::AbortHook};
 /// The future normally never resolves. It has no effect if the member is not simulated. In a [`FaultTest`](super::FaultTest), it has an
 /// effect only while faults are injected.
 pub async fn crash_member(member: &Supervisor<()>) {
-    member.extension::<AbortHook>().abort().await;
+    internal::extension::<_, AbortHook>(member).abort().await;
 }
 
 /// How the fatal input reaches its handler.
@@ -80,7 +80,7 @@ struct Fatal {
 
 impl Fatal {
     async fn crash(&mut self, (): (), cx: &mut Context<Self>) -> Reply<(), String> {
-        cx.shared().lock().extend(cx.supervisor().boot());
+        cx.shared().lock().extend(internal::boot(cx.supervisor()));
         crash_member(cx.supervisor()).await;
         Ok(())
     }

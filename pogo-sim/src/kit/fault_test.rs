@@ -5,7 +5,7 @@ use std::{env, fmt, num::NonZeroU32, rc::Rc, sync::Arc, time::Duration};
 use pogo_core::{
     id::IdError,
     node::Consistency,
-    runtime::ChildKinds,
+    runtime::{ChildKinds, internal},
     spec::{ChildSpec, Exclusivity},
 };
 
@@ -231,8 +231,7 @@ impl FaultTest {
         if self.has_backup || modes.any(|it| it == Some(Exclusivity::Singleton)) {
             return Ok(true);
         }
-        Ok((self.kinds)()?
-            .entities()
+        Ok(internal::entity_modes(&(self.kinds)()?)
             .values()
             .any(|it| it.consistency == Consistency::Linearizable))
     }

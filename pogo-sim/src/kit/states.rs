@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, error::Error};
 use pogo_core::{
     id::ChildId,
     node::Listing,
-    runtime::{ChildStateError, StateScan, internal::sharding::sharded_kinds},
+    runtime::{
+        ChildStateError,
+        internal::{StateScan, sharding::sharded_kinds},
+    },
 };
 use pogo_entity::Entity;
 use serde_json::Value;

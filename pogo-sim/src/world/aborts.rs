@@ -2,7 +2,10 @@
 
 use std::sync::OnceLock;
 
-use pogo_core::{id::MemberName, runtime::Supervisor};
+use pogo_core::{
+    id::MemberName,
+    runtime::{Supervisor, internal},
+};
 use tokio::sync::{mpsc, oneshot};
 
 use super::World;
@@ -25,7 +28,7 @@ impl AbortHook {
         host: &MemberName,
         requests: &mpsc::UnboundedSender<Abort>,
     ) {
-        member.extension::<Self>().0.get_or_init(|| (host.clone(), requests.clone()));
+        internal::extension::<_, Self>(member).0.get_or_init(|| (host.clone(), requests.clone()));
     }
 
     /// Crashes the process. Returns only if it is not simulated, or if no fault is allowed now.

@@ -14,7 +14,10 @@ use pogo_core::{
     id::{ChildId, IdError, MemberName},
     membership::MemberMetadata,
     node::{ChildInfo, Config, Input, Output, StartChild, Status},
-    runtime::{ChildKinds, ChildRunner, internal::sharding::use_rows},
+    runtime::{
+        ChildKinds, ChildRunner,
+        internal::{self, sharding::use_rows},
+    },
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -67,7 +70,7 @@ impl Application {
         let kinds = (self.kinds)().unwrap_or_default();
         config.missing_state = kinds.missing_state();
         config.check_moves = true;
-        config.entities = kinds.entities();
+        config.entities = internal::entity_modes(&kinds);
         let clock = Arc::new(SharedClock::since(self.began, clock));
         let mut runner = ChildRunner::new(kinds, self.runtime.clone())
             .with_leases(Arc::<SharedClock>::clone(&clock), options.lease_ttl);

@@ -8,7 +8,7 @@ use pogo_core::{
     membership::{Answer, Expect, PutOutcome},
     node::{MembershipRequest, is_state_key, state_json},
     record::Key,
-    runtime::Supervisor,
+    runtime::{Supervisor, internal},
 };
 
 use super::{World, children::read_state};
@@ -38,7 +38,8 @@ impl World {
         self.observe_clock(&host, &child, state);
         let id = child.clone();
         let set = async move |member: Supervisor<()>| {
-            let result = member.set_raw_state(&id, Bytes::copy_from_slice(&state.to_le_bytes()));
+            let result =
+                internal::set_raw_state(&member, &id, Bytes::copy_from_slice(&state.to_le_bytes()));
             (result.await.ok(), id)
         };
         let name = host.clone();

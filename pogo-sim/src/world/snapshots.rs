@@ -10,7 +10,7 @@ use pogo_core::{
     membership::{Expect, Put, PutOutcome},
     node::{Answer, MembershipRequest, SavedChild, Stored},
     record::{Key, Stamp},
-    runtime::{ClusterSnapshot, RestoreOptions, Supervisor},
+    runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
 
 use super::{World, backend::spec_child};
@@ -138,7 +138,7 @@ impl World {
         });
         let saved = snapshot
             .filter(|_| self.application.is_none())
-            .and_then(|it| it.saved_child(&child)?.saved_state());
+            .and_then(|it| internal::saved_child(&it, &child)?.saved_state());
         let state = saved.and_then(|it| Some(u64::from_le_bytes(*it.first_chunk()?)));
         self.observe(&Observation::Restoring {
             child,

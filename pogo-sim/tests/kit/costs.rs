@@ -7,7 +7,7 @@ use pogo_core::{
     random::Rng,
     runtime::{
         ChildContext, ChildKinds,
-        internal::{TrialStage, trial_stage},
+        internal::{self, TrialStage},
     },
     spec::{Args, ChildSpec},
 };
@@ -144,7 +144,10 @@ fn restarted_member_is_not_ready_before_it_has_been_offered_children() {
     let has_passed = (0..500).any(|_| {
         service.cluster.run_for(SECOND / 50).unwrap();
         let Ok(member) = service.cluster.supervisor("m5") else { return false };
-        let stage = service.cluster.block_on(async move { trial_stage(&member).await }).unwrap();
+        let stage = service
+            .cluster
+            .block_on(async move { internal::inspect(&member, |node| node.probe_stage()).await })
+            .unwrap();
         stage.is_ok_and(|stage| stage != TrialStage::Waiting)
     });
 

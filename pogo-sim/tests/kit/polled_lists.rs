@@ -13,7 +13,7 @@ use pogo_core::{
     random::Rng,
     runtime::{
         ChildContext, ChildError, ChildKinds, Exit,
-        internal::{poll_list, rollout_problems},
+        internal::{self, poll_list},
     },
     spec::{Args, ChildSpec},
 };
@@ -296,7 +296,9 @@ fn broken_row_halts_a_rollout_only_in_the_first_list_of_a_poller() {
         service.cluster.run_for(20 * SECOND).unwrap();
         assert!(service.children().1[1].unhealthy.is_some());
 
-        let problems = async move { rollout_problems(&member).await.unwrap() };
+        let problems = async move {
+            internal::inspect(&member, |node| node.rollout_problems()).await.unwrap()
+        };
         let problems = service.cluster.block_on(problems).unwrap();
         assert_eq!(problems.iter().map(|it| it.status).collect::<Vec<_>>(), expected);
     }

@@ -163,8 +163,12 @@ impl Service {
             let supervisors: Vec<_> =
                 names.map(|name| self.sim.supervisor(name).unwrap()).collect();
             let probes = supervisors.into_iter().map(async |supervisor| {
-                let stage = internal::trial_stage(&supervisor).await.unwrap();
-                (stage, internal::rollout_problems(&supervisor).await.unwrap())
+                let stage =
+                    internal::inspect(&supervisor, |node| node.probe_stage()).await.unwrap();
+                (
+                    stage,
+                    internal::inspect(&supervisor, |node| node.rollout_problems()).await.unwrap(),
+                )
             });
             let verdicts = self.sim.block_on(futures_util::future::join_all(probes)).unwrap();
 
@@ -358,6 +362,8 @@ fn next_process_of_a_broken_member_fails_its_trial() {
     service.sim.run_for(5 * SECOND).unwrap();
 
     let supervisor = service.sim.supervisor(member.as_str()).unwrap();
-    let stage = service.sim.block_on(async move { internal::trial_stage(&supervisor).await });
+    let stage = service
+        .sim
+        .block_on(async move { internal::inspect(&supervisor, |node| node.probe_stage()).await });
     assert_eq!(stage.unwrap().unwrap(), TrialStage::Failing);
 }

@@ -173,10 +173,13 @@ impl Service {
     /// Returns `None` if the member is not running, or has yet to join.
     fn probe_member(&mut self, member: &str) -> Option<(BootId, TrialStage)> {
         let supervisor = self.sim.supervisor(member).ok()?;
-        let boot = supervisor.boot()?;
+        let boot = internal::boot(&supervisor)?;
         let queries = async move {
-            let stage = internal::trial_stage(&supervisor).await.ok()?;
-            Some((stage, internal::rollout_problems(&supervisor).await.ok()?))
+            let stage = internal::inspect(&supervisor, |node| node.probe_stage()).await.ok()?;
+            Some((
+                stage,
+                internal::inspect(&supervisor, |node| node.rollout_problems()).await.ok()?,
+            ))
         };
         let (stage, problems) = self.sim.block_on(queries).unwrap()?;
 
@@ -191,7 +194,9 @@ impl Service {
     /// Returns the problems that fail `pogo wait` against a member.
     pub(super) fn problems(&mut self, member: &str) -> Vec<RolloutProblem> {
         let supervisor = self.sim.supervisor(member).unwrap();
-        let found = self.sim.block_on(async move { internal::rollout_problems(&supervisor).await });
+        let found = self.sim.block_on(async move {
+            internal::inspect(&supervisor, |node| node.rollout_problems()).await
+        });
 
         found.unwrap().unwrap().into_iter().filter(|it| it.halts).collect()
     }

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use pogo::entity::{Consistency, Context, Entity, EntityError, Handlers, Reply};
+use pogo_core::runtime::internal;
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -76,10 +77,10 @@ async fn cluster_whose_entities_can_fork_says_so() {
     for (name, parameters, can_fork) in [("forks", "", true), ("safe", "&quorum=2", false)] {
         let first = gossip(name, parameters).start().await.unwrap();
         first.ready().await.unwrap();
-        assert_eq!(first.fork_notice().await.unwrap(), None);
+        assert_eq!(internal::inspect(&first, |node| node.fork_notice()).await.unwrap(), None);
         let second = gossip(name, parameters).start().await.unwrap();
         second.ready().await.unwrap();
-        let notice = second.fork_notice().await.unwrap();
+        let notice = internal::inspect(&second, |node| node.fork_notice()).await.unwrap();
         assert_eq!(
             notice.map(|it| it.contains(": plain; add `quorum=N`")),
             can_fork.then_some(true)

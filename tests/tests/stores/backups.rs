@@ -15,6 +15,7 @@ use pogo::{
     entity::{Context, Entity, EntityRef, Handlers, Reply},
 };
 use pogo_conformance::free_address;
+use pogo_core::runtime::internal;
 use pogo_test_support::by_tier;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -168,7 +169,8 @@ async fn total(member: &Supervisor) -> i64 {
     for at in 0..count() {
         let id = wallet(member, at).id().clone();
         eventually("the outbox is empty", WITHIN, || async {
-            let state = member.stored_state(&id).await.ok().flatten().ok_or("no state")?;
+            let state =
+                internal::stored_state(member, &id).await.ok().flatten().ok_or("no state")?;
             let state: Value = serde_json::from_slice(&state).unwrap();
             let Some(to) = state["outbox"][0]["to"]["entity"]["id"].as_str() else { return Ok(()) };
             let receiver = member.lookup(&to.parse().unwrap()).await;

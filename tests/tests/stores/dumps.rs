@@ -6,6 +6,7 @@ use pogo::{Args, ClusterSnapshot, prelude::*};
 use pogo_core::{
     membership::{DumpCursor, Put},
     record::{Key, Record},
+    runtime::internal,
 };
 
 use crate::{
@@ -167,7 +168,7 @@ async fn slow_download_outlasts_the_history_of_the_store(store: Store) {
     let snapshot = ClusterSnapshot::from_bytes(&file).unwrap();
     assert_eq!(snapshot.why_inexact(), None);
     for id in &ids {
-        let state = snapshot.saved_child(id).unwrap().saved_state().unwrap();
+        let state = internal::saved_child(&snapshot, id).unwrap().saved_state().unwrap();
         assert!(state.len() > 500_000 && state[1..].starts_with(id.as_str().as_bytes()));
     }
 }

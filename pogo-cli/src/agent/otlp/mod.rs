@@ -10,6 +10,7 @@ use std::{
 
 use hyper::Request;
 use pogo::Supervisor;
+use pogo_core::runtime::internal;
 use pogo_http::client::{Body, HttpClient};
 use tokio::{
     net::TcpStream,
@@ -42,7 +43,7 @@ async fn run(config: &Config, supervisor: &Supervisor, extra: &AgentMetrics) {
             return;
         };
         let registry = extra.collect().await;
-        metrics.register(&registry);
+        internal::register_metrics(&metrics, &registry);
         let member = me.id.name.as_str();
         let period = [began, SystemTime::now()];
         let body =

@@ -94,7 +94,7 @@ pub(in crate::node) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
 
 impl Inspect<'_> {
     /// Returns a notice for operators if a partition could fork entities whose code does not accept that.
-    pub fn fork_notice(self) -> Option<String> {
+    pub fn fork_notice(&self) -> Option<String> {
         let members = &self.node().members;
         let records = members.iter().filter_map(|it| it.record.as_deref());
         let kinds: BTreeSet<_> = records.flat_map(|it| &it.may_fork).map(Kind::as_str).collect();
@@ -108,7 +108,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the kinds that this member or another one runs as entities.
-    pub(crate) fn entity_kinds(self) -> BTreeSet<Kind> {
+    pub fn entity_kinds(&self) -> BTreeSet<Kind> {
         let records = self.node().members.iter().filter_map(|it| it.record.as_deref());
         records
             .flat_map(|it| &it.entities)

@@ -69,7 +69,8 @@ impl Inspect<'_> {
         self.node().stored().may_other_caller_store(self.node().boot, set, revision)
     }
 
-    pub(crate) fn list_conflicts(self) -> Vec<ListConflict> {
+    /// Returns the sets whose callers have different lists under one revision.
+    pub fn list_conflicts(&self) -> Vec<ListConflict> {
         self.node().stored().conflicts(self.node().now.mono)
     }
 

@@ -124,7 +124,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the children, without those that are idle or in a routine wake or idle stop.
     #[cfg(feature = "runtime")]
-    pub(crate) fn awaited_children(self) -> Vec<ChildInfo> {
+    pub fn awaited_children(&self) -> Vec<ChildInfo> {
         let entity_kinds = self.entity_kinds();
         // The record of a child that has ended no longer shows whether a call created it.
         let is_on_demand = |kind: &Kind| {
@@ -201,7 +201,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the size of the quorum that this member cannot reach, if it does not vote.
     #[cfg(feature = "runtime")]
-    pub(crate) fn quorum_out_of_reach(self) -> Option<std::num::NonZeroU32> {
+    pub fn quorum_out_of_reach(&self) -> Option<std::num::NonZeroU32> {
         let votes = self.0.members.own_role() == crate::membership::Role::Voter;
         self.0.takeover.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
     }
@@ -210,7 +210,7 @@ impl<'a> Inspect<'a> {
     ///
     /// Returns `None` while this member is reading a snapshot, because it may have only some of a member's records.
     #[cfg(feature = "runtime")]
-    pub(crate) fn unsupported_members(self) -> Option<Vec<MemberName>> {
+    pub fn unsupported_members(&self) -> Option<Vec<MemberName>> {
         let session = &self.0.session;
         if !session.is_live() || session.diff.is_in_progress() {
             return None;
@@ -230,7 +230,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the names that an operator has forgotten (R17).
     #[cfg(feature = "runtime")]
-    pub(crate) fn forgotten_names(self) -> Vec<MemberName> {
+    pub fn forgotten_names(&self) -> Vec<MemberName> {
         self.0.members.forgotten().iter().cloned().collect()
     }
 

@@ -24,10 +24,9 @@ use crate::{
 type StateEdit = fn(Option<&[u8]>, &[u8]) -> Result<Vec<u8>, String>;
 
 /// Returns the name of a kind, and the names under which its turns are counted.
-pub(in crate::runtime) type MetricLabels = fn() -> (&'static str, Vec<&'static str>);
+type MetricLabels = fn() -> (&'static str, Vec<&'static str>);
 
 /// The settings of a kind of entity.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct EntitySettings {
     consistency: Consistency,
@@ -59,6 +58,18 @@ impl EntitySettings {
         Self { set_state: Some(set), restore_state: Some(restore), ..self }
     }
 
+    /// Makes a member export the metrics of the kind before any of its entities has run.
+    #[must_use]
+    pub const fn with_metric_labels(self, labels: MetricLabels) -> Self {
+        Self { metric_labels: Some(labels), ..self }
+    }
+
+    /// Sets whether the kind is sharded.
+    #[must_use]
+    pub const fn with_sharding(self, is_sharded: bool) -> Self {
+        Self { is_sharded, ..self }
+    }
+
     /// Returns the spec with which this release would create the entity `id`.
     pub(in crate::runtime) fn spec(self, id: ChildId, kind: &Kind) -> Option<ChildSpec> {
         let spec = ChildSpec::of_kind(id, kind.clone(), Args::new(&()).ok()?);
@@ -84,8 +95,7 @@ impl EntitySettings {
     }
 }
 
-/// What a [commit](ChildContext::commit) stores. An alarm of `None` removes the child's alarm.
-#[doc(hidden)]
+/// What a [`commit`] stores. An alarm of `None` removes the child's alarm.
 #[derive(Debug, Clone, Copy)]
 pub enum CommitKind {
     /// Only the state.
@@ -97,91 +107,86 @@ pub enum CommitKind {
     Unranked(Option<SystemTime>),
 }
 
-impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
-    /// Like [`checkpoint`](Self::checkpoint), for a state that is known to decode. It is therefore not read back.
-    ///
-    /// # Errors
-    /// As for [`checkpoint`](Self::checkpoint).
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the checkpoint may or may not be stored.
-    #[doc(hidden)]
-    pub async fn commit(&self, state: &S, kind: CommitKind) -> Result<(), CheckpointError> {
-        let state = Bytes::from(serde_json::to_vec(state).map_err(HandOverError::from)?);
-        self.check_size(&state)?;
+/// Returns the same context with another state type.
+pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
+    ChildContext::new(cx.run)
+}
 
-        let request = match kind {
-            CommitKind::State => self.run.checkpoint(state, None),
-            CommitKind::WithAlarm(alarm) => self.run.checkpoint(state, Some(change_to(alarm))),
-            CommitKind::Unranked(alarm) => self.run.request_write(|number| {
-                Notice::UnrankedCheckpoint(self.run(), number, state, change_to(alarm))
-            }),
-        };
-        request.result().await
+/// Like [`checkpoint`](ChildContext::checkpoint), for a state that is known to decode. It is therefore not read back.
+///
+/// # Errors
+/// As for [`checkpoint`](ChildContext::checkpoint).
+///
+/// # Cancel safety
+/// If the future is dropped, the checkpoint may or may not be stored.
+pub async fn commit<S: Serialize + DeserializeOwned + 'static>(
+    cx: &ChildContext<S>,
+    state: &S,
+    kind: CommitKind,
+) -> Result<(), CheckpointError> {
+    let state = Bytes::from(serde_json::to_vec(state).map_err(HandOverError::from)?);
+    cx.check_size(&state)?;
+
+    let request = match kind {
+        CommitKind::State => cx.run.checkpoint(state, None),
+        CommitKind::WithAlarm(alarm) => cx.run.checkpoint(state, Some(change_to(alarm))),
+        CommitKind::Unranked(alarm) => cx.run.request_write(|number| {
+            Notice::UnrankedCheckpoint(cx.run(), number, state, change_to(alarm))
+        }),
+    };
+    request.result().await
+}
+
+/// Returns whether [`confirm`] would succeed without a request to the backend.
+pub fn is_confirmed<S>(cx: &ChildContext<S>) -> bool {
+    let Some(fence) = &cx.run.fence else {
+        // An available child on gossip has nothing to ask.
+        let supervisor = cx.run.supervisor.as_ref();
+        let backend = supervisor.and_then(|supervisor| supervisor.inner.facts.backend());
+        return backend.is_some_and(|backend| backend.compare_and_set == Guarantee::None);
+    };
+
+    let mut control = cx.run.control();
+    !is_replaced(control.stop.as_ref())
+        && control.states().checkpoints.is_confirmed
+        && !fence.is_past()
+}
+
+/// Waits until the run's stored state is known to have been the latest at some time after the first poll.
+///
+/// A strict or quorum run needs the backend for this only once. On gossip and libp2p, an available run gets no guarantee.
+///
+/// # Errors
+/// Returns an error if another instance may have replaced this one. The state is unchanged in any case.
+///
+/// # Cancel safety
+/// This method is cancel safe.
+pub async fn confirm<S>(cx: &ChildContext<S>) -> Result<(), CheckpointError> {
+    if is_confirmed(cx) {
+        return Ok(());
+    }
+
+    let number = cx.run.control().states().checkpoints.begin_confirmation();
+    let request = checkpoints::Request { run: &cx.run, number };
+    cx.run.notify(Notice::Confirm(cx.run(), number));
+
+    tokio::select! {
+        biased;
+        () = cx.run.until(|control| is_replaced(control.stop.as_ref()).then_some(())) => {
+            Err(CheckpointError::Refused { reason: "this instance has been replaced".to_owned() })
+        }
+        result = request.result() => result,
     }
 }
 
-impl<S> ChildContext<S> {
-    /// Returns the same context with another state type.
-    pub(in crate::runtime) fn with_state<T>(self) -> ChildContext<T> {
-        ChildContext::new(self.run)
-    }
+/// Logs and counts a message that has failed, and whose result no handler receives.
+pub fn report_dead_letter<S>(cx: &ChildContext<S>, reason: String) {
+    cx.run.report(Topic::DeadLetter, 1, reason);
+}
 
-    /// Returns whether [`confirm`](Self::confirm) would succeed without a request to the backend.
-    #[doc(hidden)]
-    pub fn is_confirmed(&self) -> bool {
-        let Some(fence) = &self.run.fence else {
-            // An available child on gossip has nothing to ask.
-            let supervisor = self.run.supervisor.as_ref();
-            let backend = supervisor.and_then(|supervisor| supervisor.inner.facts.backend());
-            return backend.is_some_and(|backend| backend.compare_and_set == Guarantee::None);
-        };
-
-        let mut control = self.run.control();
-        !is_replaced(control.stop.as_ref())
-            && control.states().checkpoints.is_confirmed
-            && !fence.is_past()
-    }
-
-    /// Waits until the run's stored state is known to have been the latest at some time after the first poll.
-    ///
-    /// A strict or quorum run needs the backend for this only once. On gossip and libp2p, an available run gets no guarantee.
-    ///
-    /// # Errors
-    /// Returns an error if another instance may have replaced this one. The state is unchanged in any case.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn confirm(&self) -> Result<(), CheckpointError> {
-        if self.is_confirmed() {
-            return Ok(());
-        }
-
-        let number = self.run.control().states().checkpoints.begin_confirmation();
-        let request = checkpoints::Request { run: &self.run, number };
-        self.run.notify(Notice::Confirm(self.run(), number));
-
-        tokio::select! {
-            biased;
-            () = self.run.until(|control| is_replaced(control.stop.as_ref()).then_some(())) => {
-                Err(CheckpointError::Refused { reason: "this instance has been replaced".to_owned() })
-            }
-            result = request.result() => result,
-        }
-    }
-
-    /// Logs and counts a message that has failed, and whose result no handler receives.
-    #[doc(hidden)]
-    pub fn report_dead_letter(&self, reason: String) {
-        self.run.report(Topic::DeadLetter, 1, reason);
-    }
-
-    /// Logs and counts the failure of a handler like that of a task.
-    #[doc(hidden)]
-    pub fn report_failed_handler(&self, reason: String) {
-        self.run.report(Topic::TaskFailed, 1, reason);
-    }
+/// Logs and counts the failure of a handler like that of a task.
+pub fn report_failed_handler<S>(cx: &ChildContext<S>, reason: String) {
+    cx.run.report(Topic::TaskFailed, 1, reason);
 }
 
 /// Returns whether a run that stops for this reason may already have a successor.

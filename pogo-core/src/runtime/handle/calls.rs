@@ -39,14 +39,6 @@ impl<'a, C: Callable> Calling<'a, C> {
         Self { router, target, call: Call { kind, request }, within: DEFAULT_TIMEOUT }
     }
 
-    pub(in crate::runtime) const fn noting_loss(
-        mut self,
-        lost_on: &'a OnceLock<Option<BootId>>,
-    ) -> Self {
-        self.target.lost_on = Some(lost_on);
-        self
-    }
-
     /// Sets the timeout of the call. The child can read the remaining time.
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
@@ -65,17 +57,6 @@ impl<'a, C: Callable> Calling<'a, C> {
     pub fn replied(self) -> impl Future<Output = Result<Replied<C::Reply>, CallError>> + Send {
         let Self { router, target, call, within } = self;
         async move { router.send(target, &call, within).await }
-    }
-
-    /// Sends a request that the child answers only after an event. Its latency would distort the call metrics.
-    ///
-    /// # Errors
-    /// Returns [`CallError`] if there is no reply.
-    #[doc(hidden)]
-    pub async fn long_poll(self) -> Result<C::Reply, CallError> {
-        let Self { router, target, call, within } = self;
-        let began = tokio::time::Instant::now();
-        Ok(router.send_unmeasured(target, &call, began, within).await?.reply)
     }
 }
 
@@ -98,4 +79,24 @@ impl<C: Callable> fmt::Debug for Calling<'_, C> {
             .field("within", &self.within)
             .finish_non_exhaustive()
     }
+}
+
+/// Sends a request that the child answers only after an event. Its latency would distort the call metrics.
+///
+/// # Errors
+/// Returns [`CallError`] if there is no reply.
+pub async fn long_poll<C: Callable>(call: Calling<'_, C>) -> Result<C::Reply, CallError> {
+    let Calling { router, target, call, within } = call;
+    let began = tokio::time::Instant::now();
+    Ok(router.send_unmeasured(target, &call, began, within).await?.reply)
+}
+
+/// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request, or to `None` if
+/// that process has not named itself.
+pub const fn noting_loss<'a, C: Callable>(
+    mut call: Calling<'a, C>,
+    lost_on: &'a OnceLock<Option<BootId>>,
+) -> Calling<'a, C> {
+    call.target.lost_on = Some(lost_on);
+    call
 }

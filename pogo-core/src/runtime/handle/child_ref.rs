@@ -145,19 +145,6 @@ impl<B> Supervisor<B> {
     ) -> Result<Replied<Box<RawValue>>, CallError> {
         self.inner.router.send(id.into(), &Untyped(request), within).await
     }
-
-    pub(in crate::runtime) async fn call_entity(
-        &self,
-        spec: &Arc<ChildSpec>,
-        consistency: Consistency,
-        is_sharded: bool,
-        request: &RawValue,
-        within: Duration,
-    ) -> Result<Replied<Box<RawValue>>, CallError> {
-        let entity = Some(EntityMode { consistency, exclusivity: spec.exclusivity });
-        let target = Target { id: &spec.id, spec: Some(spec), entity, is_sharded, lost_on: None };
-        self.inner.router.send(target, &Untyped(request), within).await
-    }
 }
 
 impl<C: Callable> ChildRef<C> {
@@ -204,21 +191,6 @@ impl<C: Callable> ChildRef<C> {
             .map(|queued| queued.reply)
     }
 
-    /// Marks the child as an entity whose code names the mode `exclusivity`. Unless it accepts forks, it is created in the
-    /// cluster's quorum mode, and only a store or a quorum can confirm its absence.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_entity(self, consistency: Consistency, exclusivity: Option<Exclusivity>) -> Self {
-        let is_gated = consistency != Consistency::Available;
-        Self { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..self }
-    }
-
-    /// Returns a reference whose calls have the types of `P`, and still need a child of this kind.
-    pub(in crate::runtime) fn with_protocol<P: Callable>(self) -> ChildRef<P> {
-        let Self { router, id, spec, entity, is_sharded, kind, .. } = self;
-        ChildRef { router, id, spec, entity, is_sharded, kind, protocol: PhantomData }
-    }
-
     const fn target(&self) -> Target<'_> {
         Target {
             id: &self.id,
@@ -248,4 +220,40 @@ impl<C> fmt::Debug for ChildRef<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ChildRef").field(&self.id).finish()
     }
+}
+
+/// Marks the child as an entity whose code names the mode `exclusivity`. Unless it accepts forks, it is created in the
+/// cluster's quorum mode, and only a store or a quorum can confirm its absence.
+#[must_use]
+pub fn of_entity<C>(
+    child: ChildRef<C>,
+    consistency: Consistency,
+    exclusivity: Option<Exclusivity>,
+) -> ChildRef<C> {
+    let is_gated = consistency != Consistency::Available;
+    ChildRef { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..child }
+}
+
+/// Returns a reference whose calls have the types of `P`, and still need a child of the kind `C`. All entities thus share
+/// the router's code.
+pub fn with_protocol<C: Callable, P: Callable>(child: ChildRef<C>) -> ChildRef<P> {
+    let ChildRef { router, id, spec, entity, is_sharded, kind, .. } = child;
+    ChildRef { router, id, spec, entity, is_sharded, kind, protocol: PhantomData }
+}
+
+/// Sends a relay's request to the entity `spec`, in either home.
+///
+/// # Errors
+/// Returns [`CallError`] if there is no reply.
+pub async fn call_receiver(
+    member: &Supervisor<()>,
+    spec: &Arc<ChildSpec>,
+    consistency: Consistency,
+    is_sharded: bool,
+    request: &RawValue,
+    within: Duration,
+) -> Result<Box<RawValue>, CallError> {
+    let entity = Some(EntityMode { consistency, exclusivity: spec.exclusivity });
+    let target = Target { id: &spec.id, spec: Some(spec), entity, is_sharded, lost_on: None };
+    Ok(member.inner.router.send(target, &Untyped(request), within).await?.reply)
 }

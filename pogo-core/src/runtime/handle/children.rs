@@ -43,21 +43,7 @@ impl<B> Supervisor<B> {
         specs: impl IntoIterator<Item = ChildSpec>,
         batch: Batch,
     ) -> Vec<Result<Started, StartChildError>> {
-        self.start_batch(specs.into_iter().collect(), StartMode::Start, batch).await
-    }
-
-    /// Starts or replaces many children, and returns one result per spec, in order. Reserved for `pogo-http`.
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not withdraw the request.
-    #[doc(hidden)]
-    pub async fn start_batch(
-        &self,
-        specs: Vec<ChildSpec>,
-        mode: StartMode,
-        batch: Batch,
-    ) -> Vec<Result<Started, StartChildError>> {
-        batch::start(&self.inner, specs, mode, batch).await
+        batch::start(&self.inner, specs.into_iter().collect(), StartMode::Start, batch).await
     }
 
     /// Starts a child, or replaces its spec if it exists.

@@ -17,7 +17,6 @@ use crate::{
     node::{Inspect, grace},
     runtime::{
         child::alarm::system_time,
-        error::Stopped,
         metrics::{
             entities::{EntityMeters, RunMeter, activity::KindActivity},
             schedules::ScheduleMeter,
@@ -56,79 +55,56 @@ impl SharedFacts {
     }
 }
 
-impl<B> Supervisor<B> {
-    /// Returns a notice for operators if a partition could fork entities whose code does not accept that.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    #[doc(hidden)]
-    #[expect(
-        clippy::redundant_closure_for_method_calls,
-        reason = "a path is not generic over the lifetime"
-    )]
-    pub async fn fork_notice(&self) -> Result<Option<String>, Stopped> {
-        self.read(move |node| node.fork_notice()).await
-    }
+/// Returns the id of this process, or `None` before its first join.
+pub fn boot<B>(member: &Supervisor<B>) -> Option<BootId> {
+    member.inner.facts.joined.get().map(|(boot, _)| *boot)
+}
 
-    /// Returns the id of this process, or `None` before its first join.
-    #[doc(hidden)]
-    pub fn boot(&self) -> Option<BootId> {
-        self.inner.facts.joined.get().map(|(boot, _)| *boot)
-    }
+/// Returns an upper bound on the time from a member's crash until its children can start elsewhere, in any mode and with
+/// the default grace period. Returns zero before the first join.
+pub fn failover_time<B>(member: &Supervisor<B>) -> Duration {
+    let of = |backend: &Capabilities| {
+        backend.preset_detection() * 2 + grace(Shutdown::default()) + backend.view_settle
+    };
+    member.inner.facts.backend().map(of).unwrap_or_default()
+}
 
-    /// Returns an upper bound on the time from a member's crash until its children can start elsewhere, in any mode and with
-    /// the default grace period. Returns zero before the first join.
-    #[doc(hidden)]
-    pub fn failover_time(&self) -> Duration {
-        let of = |backend: &Capabilities| {
-            backend.preset_detection() * 2 + grace(Shutdown::default()) + backend.view_settle
-        };
-        self.inner.facts.backend().map(of).unwrap_or_default()
-    }
+/// Returns the member's wall clock time, which is virtual in a simulated cluster.
+#[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
+pub fn now<B>(member: &Supervisor<B>) -> SystemTime {
+    let manual_clock = member.inner.clock.as_ref();
+    manual_clock.map_or_else(SystemTime::now, |clock| system_time(clock.0.now().wall))
+}
 
-    /// Returns the member's wall clock time, which is virtual in a simulated cluster.
-    #[doc(hidden)]
-    #[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
-    pub fn now(&self) -> SystemTime {
-        let manual_clock = self.inner.clock.as_ref();
-        manual_clock.map_or_else(SystemTime::now, |clock| system_time(clock.0.now().wall))
-    }
+/// Returns a timer on the clock that calls use for their timeouts.
+pub fn sleep<B>(member: &Supervisor<B>, time: Duration) -> tokio::time::Sleep {
+    member.inner.router.timer.sleep(time)
+}
 
-    /// Returns a timer on the clock that calls use for their timeouts.
-    #[doc(hidden)]
-    pub fn sleep(&self, time: Duration) -> tokio::time::Sleep {
-        self.inner.router.timer.sleep(time)
-    }
+/// Returns the meter for a new run of the entity `id`. All runs of a kind must list the same `handlers`.
+pub fn meter_entity<B>(
+    member: &Supervisor<B>,
+    kind: &'static str,
+    handlers: impl Iterator<Item = &'static str>,
+    id: ChildId,
+) -> RunMeter {
+    let wall = now(member).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    member.inner.facts.meters.begin_run(kind, handlers, id, wall)
+}
 
-    /// Returns the meter for a new run of the entity `id`. All runs of a kind must list the same `handlers`.
-    #[doc(hidden)]
-    pub fn meter_entity(
-        &self,
-        kind: &'static str,
-        handlers: impl Iterator<Item = &'static str>,
-        id: ChildId,
-    ) -> RunMeter {
-        let wall = self.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        self.inner.facts.meters.begin_run(kind, handlers, id, wall)
-    }
+/// Returns the recent activity of each kind of entity that has run on this member.
+pub fn entity_activity<B>(member: &Supervisor<B>) -> BTreeMap<String, KindActivity> {
+    member.inner.facts.meters.activity(tokio::time::Instant::now())
+}
 
-    /// Returns the recent activity of each kind of entity that has run on this member.
-    #[doc(hidden)]
-    pub fn entity_activity(&self) -> BTreeMap<String, KindActivity> {
-        self.inner.facts.meters.activity(tokio::time::Instant::now())
-    }
+/// Returns a handle that does not keep the member alive.
+pub fn detached<B>(member: &Supervisor<B>) -> Supervisor<()> {
+    Supervisor::new(Arc::clone(member.inner.detached.as_ref().unwrap_or(&member.inner)))
+}
 
-    /// Returns a handle that does not keep the member alive.
-    #[doc(hidden)]
-    pub fn detached(&self) -> Supervisor<()> {
-        Supervisor::new(Arc::clone(self.inner.detached.as_ref().unwrap_or(&self.inner)))
-    }
-
-    /// Returns this member's value of the type `T`, which all its handles share.
-    #[doc(hidden)]
-    pub fn extension<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut all = self.inner.facts.extensions.lock().unwrap_or_else(PoisonError::into_inner);
-        let value = all.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
-        Arc::clone(value).downcast().unwrap_or_default()
-    }
+/// Returns this member's value of the type `T`, which all its handles share.
+pub fn extension<B, T: Default + Send + Sync + 'static>(member: &Supervisor<B>) -> Arc<T> {
+    let mut all = member.inner.facts.extensions.lock().unwrap_or_else(PoisonError::into_inner);
+    let value = all.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
+    Arc::clone(value).downcast().unwrap_or_default()
 }

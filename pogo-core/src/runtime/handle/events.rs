@@ -76,14 +76,6 @@ impl Events {
         Self { commands, filter: None, state: State::Idle }
     }
 
-    /// Restarts the stream with a filter that runs on the driver thread. Rejected events neither
-    /// wake the reader nor count towards its lag.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn through(self, filter: impl EventFilter) -> Self {
-        Self { filter: Some(Arc::new(Mutex::new(filter))), ..Self::new(self.commands) }
-    }
-
     /// Waits for the next item. Returns `None` once the supervisor has stopped.
     ///
     /// # Cancel safety
@@ -170,4 +162,11 @@ impl ChildWatch {
             })
         })
     }
+}
+
+/// Restarts the stream with a filter that runs on the driver thread. Rejected events neither
+/// wake the reader nor count towards its lag.
+#[must_use]
+pub fn filter_events(events: Events, filter: impl EventFilter) -> Events {
+    Events { filter: Some(Arc::new(Mutex::new(filter))), ..Events::new(events.commands) }
 }

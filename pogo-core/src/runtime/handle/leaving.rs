@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::{stop_signal::stop_signal, supervisor::Supervisor};
+use super::{members::request_drain, stop_signal::stop_signal, supervisor::Supervisor};
 use crate::{
     node::DrainReport,
     runtime::{error::Stopped, messages::command::Command},
@@ -158,7 +158,7 @@ impl IntoFuture for Leaving {
         let Self { member, within } = self;
         Box::pin(async move {
             let report = match member.me().await {
-                Ok(me) => member.request_drain(&me.id.name, within).await.ok().flatten(),
+                Ok(me) => request_drain(&member, &me.id.name, within).await.ok().flatten(),
                 Err(Stopped) => None,
             };
             member.shutdown().await;

@@ -3,17 +3,20 @@
 //! The node is read on the driver thread, between inputs. Filtering and waiting happen in the
 //! caller's task.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::sync::oneshot;
 
 use super::{
-    absence, declared::DeclaredSet, events::ChildWatch, lookup::lookup_child,
+    absence,
+    declared::DeclaredSet,
+    events::ChildWatch,
+    lookup::{lookup_child, why_not_in_view},
     supervisor::Supervisor,
 };
 use crate::{
-    id::{ChildId, Kind},
-    node::{ChildInfo, Ending, FailedChild, Inspect, KindCounts, Listing, Status},
+    id::ChildId,
+    node::{ChildInfo, Ending, FailedChild, Inspect, Listing, Status},
     runtime::{
         calls::directory::{Absence, UNCONFIRMED},
         error::{Stopped, WaitError},
@@ -23,7 +26,7 @@ use crate::{
     spec::ChildSpec,
 };
 
-/// How long [`Supervisor::why_not_in_view`] waits for the store, and then for the child's record.
+/// How long [`why_not_in_view`] waits for the store, and then for the child's record.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// # List and await children
@@ -49,18 +52,6 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn count_children(&self) -> Result<usize, Stopped> {
         self.read(|node| node.count()).await
-    }
-
-    /// Returns the number of children of each kind that has any. The cost does not depend on the number of children.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn kind_counts(&self) -> Result<BTreeMap<Kind, KindCounts>, Stopped> {
-        self.read(|node| node.kind_counts()).await
     }
 
     /// Returns the first `limit` children whose ids begin with `prefix` and sort after `after`, sorted by id.
@@ -185,7 +176,7 @@ impl<B> Supervisor<B> {
 
     /// Returns why a child that the node does not have may exist nevertheless, or waits for one of the lists in
     /// `declared`. The node never has a sharded entity.
-    pub(in crate::runtime) async fn why_not_in_view(
+    pub(super) async fn doubt_absence(
         &self,
         id: &ChildId,
         declared: &[Arc<DeclaredSet>],
@@ -218,7 +209,7 @@ impl<B> Supervisor<B> {
     }
 
     async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {
-        let reason = self.why_not_in_view(id, &self.inner.declared).await?;
+        let reason = why_not_in_view(self, id).await?;
         reason.map_or(Ok(()), |reason| Err(WaitError::Unlisted { id: id.clone(), reason }))
     }
 
@@ -251,23 +242,6 @@ impl<B> Supervisor<B> {
                 Err(WaitError::Timeout { id: id.clone(), within, last })
             }
         }
-    }
-
-    /// Runs a closure on the driver thread, to read data collected by a [`EventFilter`](crate::runtime::EventFilter).
-    /// Locking that data from another thread could block the driver. The closure must not block or
-    /// panic.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped. The closure has not run.
-    ///
-    /// # Cancel safety
-    /// The closure may still run if the future is dropped.
-    #[doc(hidden)]
-    pub async fn beside_sieves<T: Send + 'static>(
-        &self,
-        look: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Stopped> {
-        self.read(|_| look()).await
     }
 
     pub(in crate::runtime) async fn read<T: Send + 'static>(

@@ -73,7 +73,7 @@ impl<B> Supervisor<B> {
                 return Ok(Some(found));
             }
             // A child that waits for its declared list does not exist yet, so the lists are not consulted.
-            doubt = Box::pin(self.why_not_in_view(id, &[])).await?;
+            doubt = Box::pin(self.doubt_absence(id, &[])).await?;
         }
 
         // A member that has just joined may have learned meanwhile that the kind is sharded.
@@ -98,4 +98,30 @@ pub async fn lookup_child<B>(
 ) -> Result<Option<ChildInfo>, Stopped> {
     let id = id.clone();
     member.read(move |node| node.child(&id)).await
+}
+
+/// Returns whether `id` is an entity, even if only other members run its kind.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn is_entity<B>(member: &Supervisor<B>, id: &ChildId) -> Result<bool, Stopped> {
+    if member.homes().shard_of(id).is_some() {
+        return Ok(true);
+    }
+
+    let id = id.clone();
+    member.read(move |node| node.is_entity(&id)).await
+}
+
+/// Returns why a child that `member` does not list may exist nevertheless, or is about to be declared.
+///
+/// Returns `None` if the child does not exist, or is listed by now. This waits up to 2 s for the backend.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn why_not_in_view<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+) -> Result<Option<String>, Stopped> {
+    member.doubt_absence(id, &member.inner.declared).await
 }

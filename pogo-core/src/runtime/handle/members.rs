@@ -116,30 +116,8 @@ impl<B> Supervisor<B> {
         member: &MemberName,
         within: Duration,
     ) -> Result<DrainOutcome, RequestError> {
-        let report = self.request_drain(member, within).await?;
+        let report = request_drain(self, member, within).await?;
         Ok(report.map_or(DrainOutcome::Asked, |report| DrainOutcome::Drained(report.children)))
-    }
-
-    /// Requests a drain. Returns its report for this member, and `None` for another. Reserved for `pogo-http`, whose
-    /// route accepts both.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`drain`](Self::drain).
-    ///
-    /// # Cancel safety
-    /// Dropping the future does not cancel the drain.
-    #[doc(hidden)]
-    pub async fn request_drain(
-        &self,
-        member: &MemberName,
-        within: Duration,
-    ) -> Result<Option<DrainReport>, RequestError> {
-        let request = Request::Drain { member: member.clone(), deadline: within };
-        let reply = self.inner.request(request).await?;
-        if let Reply::DrainReport(report) = reply {
-            return Ok(Some(*report));
-        }
-        of_member(reply).map(|()| None)
     }
 
     /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was
@@ -201,4 +179,24 @@ impl<B> Supervisor<B> {
 fn of_member(reply: Reply) -> Result<(), RequestError> {
     let Reply::Member(result) = reply else { return Err(unexpected(&reply)) };
     result
+}
+
+/// Requests a drain. Returns its report for this member, and `None` for another.
+///
+/// # Errors
+/// Returns the same errors as [`drain`](Supervisor::drain).
+///
+/// # Cancel safety
+/// Dropping the future does not cancel the drain.
+pub async fn request_drain<B>(
+    member: &Supervisor<B>,
+    name: &MemberName,
+    within: Duration,
+) -> Result<Option<DrainReport>, RequestError> {
+    let request = Request::Drain { member: name.clone(), deadline: within };
+    let reply = member.inner.request(request).await?;
+    if let Reply::DrainReport(report) = reply {
+        return Ok(Some(*report));
+    }
+    of_member(reply).map(|()| None)
 }

@@ -26,25 +26,21 @@ impl Drop for Raised {
     }
 }
 
-impl<B> Supervisor<B> {
-    /// Shows `signal` to all members until the returned guard is dropped.
-    #[doc(hidden)]
-    #[must_use = "the signal is lowered when the guard is dropped"]
-    pub fn raise(&self, signal: Signal) -> impl Send + use<B> {
-        let raised = Raised(signal, self.inner.commands.downgrade());
-        raised.set(true);
-        raised
-    }
+/// Shows `signal` to all members until the returned guard is dropped.
+#[must_use = "the signal is lowered when the guard is dropped"]
+pub fn raise<B>(member: &Supervisor<B>, signal: Signal) -> impl Send + use<B> {
+    let raised = Raised(signal, member.inner.commands.downgrade());
+    raised.set(true);
+    raised
+}
 
-    /// Subscribes to the raised signals of all members.
-    ///
-    /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn signals(&self) -> Result<watch::Receiver<Vec<Signal>>, Stopped> {
-        self.inner.ask(Command::WatchSignals).await
-    }
+/// Subscribes to the raised signals of all members.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+///
+/// # Cancel safety
+/// This method is cancel safe.
+pub async fn signals<B>(member: &Supervisor<B>) -> Result<watch::Receiver<Vec<Signal>>, Stopped> {
+    member.inner.ask(Command::WatchSignals).await
 }

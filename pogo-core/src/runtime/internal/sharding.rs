@@ -2,21 +2,14 @@
 
 #![expect(clippy::disallowed_types, reason = "entities take times from the public API")]
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
-
-use serde_json::value::RawValue;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use crate::{
     host::{self, HostInput},
     id::{ChildId, Kind, MemberName},
     membership::rows::RowRequest,
-    node::{ChildInfo, Consistency, StartChildError},
+    node::{ChildInfo, StartChildError},
     runtime::{
-        calls::error::CallError,
         child::{context::ChildContext, entity_support::EntitySettings, sharding::check_entity},
         error::Stopped,
         handle::{child_ref::ChildRef, rows::listing::list_rows, supervisor::Supervisor},
@@ -31,14 +24,11 @@ use crate::{
 };
 pub use crate::{
     host::{OutboxRetry, OutboxStatus, Workload},
-    runtime::{handle::rows::listing::RowListing, operations::rows::census::RowProblems},
+    runtime::{
+        handle::{child_ref::call_receiver, rows::listing::RowListing},
+        operations::rows::census::RowProblems,
+    },
 };
-
-/// Sets whether a kind is sharded.
-pub const fn with_sharding(mut settings: EntitySettings, is_sharded: bool) -> EntitySettings {
-    settings.is_sharded = is_sharded;
-    settings
-}
 
 /// Sets whether the calls of a reference wait for the shards of its kind, instead of creating a child.
 pub const fn expecting_shards<C>(mut entity: ChildRef<C>, is_sharded: bool) -> ChildRef<C> {
@@ -57,21 +47,6 @@ pub fn check_spec(settings: EntitySettings, spec: &ChildSpec) -> Result<(), Star
         kind: spec.kind.clone(),
         reason: reason.to_owned(),
     })
-}
-
-/// Sends a relay's request to the entity `spec`, in either home.
-///
-/// # Errors
-/// Returns [`CallError`] if there is no reply.
-pub async fn call_receiver(
-    member: &Supervisor<()>,
-    spec: &Arc<ChildSpec>,
-    consistency: Consistency,
-    is_sharded: bool,
-    request: &RawValue,
-    within: Duration,
-) -> Result<Box<RawValue>, CallError> {
-    Ok(member.call_entity(spec, consistency, is_sharded, request, within).await?.reply)
 }
 
 /// Returns whether the entity is a row, and not a child.
@@ -186,7 +161,7 @@ pub fn use_rows(runner: &mut ChildRunner, member: MemberName, seed: u64) {
 
 /// Shards the kinds of entities that are registered so far, so that one test can cover both homes.
 pub fn shard_all(mut kinds: ChildKinds) -> ChildKinds {
-    for kind in kinds.entities().keys() {
+    for kind in kinds.0.entities().keys() {
         kinds.0.add_shards(kind);
     }
     kinds

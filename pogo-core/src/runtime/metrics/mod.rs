@@ -104,39 +104,6 @@ pub struct CallMetrics {
 }
 
 impl Metrics {
-    /// Adds these metrics to `registry`. Reserved for Pogo's own crates.
-    #[doc(hidden)]
-    pub fn register(&self, registry: &MetricsRegistry) {
-        self.register_gauges(registry);
-        self.register_counters(registry);
-
-        let help = "Downtime of children before they resumed running on this member.";
-        registry.add_histogram("pogo_gap_seconds", help, &self.gaps);
-        let help =
-            "Time that superseded instances on this member overlapped with another instance.";
-        registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
-        let help = "Latency of this member's backend requests.";
-        registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
-        if let Some(ages) = &self.hold_ages {
-            let help = "Age of this member's hold at each renewal.";
-            registry.add_histogram("pogo_hold_age_seconds", help, ages);
-        }
-
-        let outcomes = self.calls.iter().flat_map(|(kind, calls)| {
-            calls.outcomes.iter().map(|(outcome, count)| ([kind.as_str(), *outcome], *count))
-        });
-        let help = "Calls and casts that this member has sent, by the outcome of their delivery.";
-        registry.add_counts(Counter, "pogo_calls_total", help, ["kind", "outcome"], outcomes);
-
-        let latencies =
-            self.calls.iter().map(|(kind, calls)| ([kind.as_str()], calls.latency.to_proto()));
-        let help = "Duration of the calls and casts that this member has sent.";
-        registry.add_histograms("pogo_call_seconds", help, ["kind"], latencies);
-
-        entities::totals::register(registry, &self.entities);
-        self.schedules.register(registry);
-    }
-
     fn register_gauges(&self, registry: &MetricsRegistry) {
         for (name, help, counts) in [
             ("pogo_members", "Members of the cluster as this one sees them.", &self.members),
@@ -225,9 +192,40 @@ impl Metrics {
 impl fmt::Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let registry = MetricsRegistry::default();
-        self.register(&registry);
+        register_metrics(self, &registry);
         registry.fmt(f)
     }
+}
+
+/// Adds `metrics` to `registry`.
+pub fn register_metrics(metrics: &Metrics, registry: &MetricsRegistry) {
+    metrics.register_gauges(registry);
+    metrics.register_counters(registry);
+
+    let help = "Downtime of children before they resumed running on this member.";
+    registry.add_histogram("pogo_gap_seconds", help, &metrics.gaps);
+    let help = "Time that superseded instances on this member overlapped with another instance.";
+    registry.add_histogram("pogo_overlap_seconds", help, &metrics.overlaps);
+    let help = "Latency of this member's backend requests.";
+    registry.add_histogram("pogo_backend_request_seconds", help, &metrics.backend_requests);
+    if let Some(ages) = &metrics.hold_ages {
+        let help = "Age of this member's hold at each renewal.";
+        registry.add_histogram("pogo_hold_age_seconds", help, ages);
+    }
+
+    let outcomes = metrics.calls.iter().flat_map(|(kind, calls)| {
+        calls.outcomes.iter().map(|(outcome, count)| ([kind.as_str(), *outcome], *count))
+    });
+    let help = "Calls and casts that this member has sent, by the outcome of their delivery.";
+    registry.add_counts(Counter, "pogo_calls_total", help, ["kind", "outcome"], outcomes);
+
+    let latencies =
+        metrics.calls.iter().map(|(kind, calls)| ([kind.as_str()], calls.latency.to_proto()));
+    let help = "Duration of the calls and casts that this member has sent.";
+    registry.add_histograms("pogo_call_seconds", help, ["kind"], latencies);
+
+    entities::totals::register(registry, &metrics.entities);
+    metrics.schedules.register(registry);
 }
 
 #[cfg(test)]

@@ -14,48 +14,49 @@ fn key(slot: usize) -> Key {
     Key::new(format!("deploy/{slot}"))
 }
 
-impl<B> Supervisor<B> {
-    /// Reads the first `slots` deploy records from the backend.
-    ///
-    /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped, or if the read keeps failing for 30 s.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn deploy_records(&self, slots: usize) -> Result<Vec<Option<Record>>, SnapshotError> {
-        let member = &self.access();
-        Ok(member.retrying(|| member.get_records((0..slots).map(key).collect())).await?)
-    }
+/// Reads the first `slots` deploy records from the backend.
+///
+/// # Errors
+/// Returns [`SnapshotError`] if the supervisor has stopped, or if the read keeps failing for 30 s.
+///
+/// # Cancel safety
+/// This method is cancel safe.
+pub async fn deploy_records<B>(
+    member: &Supervisor<B>,
+    slots: usize,
+) -> Result<Vec<Option<Record>>, SnapshotError> {
+    let member = &member.access();
+    Ok(member.retrying(|| member.get_records((0..slots).map(key).collect())).await?)
+}
 
-    /// Reads one deploy record from the backend.
-    ///
-    /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped, or if the read keeps failing for 30 s.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn deploy_record(&self, slot: usize) -> Result<Option<Record>, SnapshotError> {
-        let member = &self.access();
-        Ok(member.retrying(|| member.get_records(vec![key(slot)])).await?.pop().flatten())
-    }
+/// Reads one deploy record from the backend.
+///
+/// # Errors
+/// Returns [`SnapshotError`] if the supervisor has stopped, or if the read keeps failing for 30 s.
+///
+/// # Cancel safety
+/// This method is cancel safe.
+pub async fn deploy_record<B>(
+    member: &Supervisor<B>,
+    slot: usize,
+) -> Result<Option<Record>, SnapshotError> {
+    let member = &member.access();
+    Ok(member.retrying(|| member.get_records(vec![key(slot)])).await?.pop().flatten())
+}
 
-    /// Replaces the deploy record that has the stamp `stored`, or deletes it if `value` is `None`. Returns `false` if
-    /// the slot has changed since it was read.
-    ///
-    /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped, or if the write is refused or keeps failing for 30 s.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the record may or may not be written.
-    #[doc(hidden)]
-    pub async fn replace_deploy_record(
-        &self,
-        slot: usize,
-        stored: Option<Stamp>,
-        value: Option<Bytes>,
-    ) -> Result<bool, SnapshotError> {
-        Ok(self.access().replace_record(key(slot), stored, value).await?)
-    }
+/// Replaces the deploy record that has the stamp `stored`, or deletes it if `value` is `None`. Returns `false` if
+/// the slot has changed since it was read.
+///
+/// # Errors
+/// Returns [`SnapshotError`] if the supervisor has stopped, or if the write is refused or keeps failing for 30 s.
+///
+/// # Cancel safety
+/// If the future is dropped, the record may or may not be written.
+pub async fn replace_deploy_record<B>(
+    member: &Supervisor<B>,
+    slot: usize,
+    stored: Option<Stamp>,
+    value: Option<Bytes>,
+) -> Result<bool, SnapshotError> {
+    Ok(member.access().replace_record(key(slot), stored, value).await?)
 }

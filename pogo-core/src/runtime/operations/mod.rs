@@ -8,7 +8,7 @@
 
 pub(super) mod apply;
 pub(super) mod declared;
-mod deploy_records;
+pub(super) mod deploy_records;
 pub(super) mod list_sources;
 pub(super) mod loss;
 pub(super) mod mode_changes;

@@ -23,7 +23,7 @@ use crate::{
     },
     runtime::{
         error::Stopped,
-        handle::{access::Access, supervisor::Supervisor},
+        handle::{access::Access, signals::raise, supervisor::Supervisor},
         messages::command::Command,
     },
     spec::{ChildSpec, Exclusivity},
@@ -111,7 +111,7 @@ async fn change_batch(
 ) -> Result<(), Failure> {
     // The change is not complete until the last copy below, although the specs have the new mode before that.
     let _in_progress =
-        signal(&change.kind, ids.len() as u64).map(|signal| member.handle().raise(signal));
+        signal(&change.kind, ids.len() as u64).map(|signal| raise(member.handle(), signal));
     copy_to_voters(member, &ids).await?;
 
     let query = Arc::clone(change);

@@ -18,7 +18,10 @@ use crate::{
     invisible::Escaped,
     membership::Suspects,
     node::{Inspect, Signal},
-    runtime::{child::reason::shorten, handle::supervisor::Supervisor},
+    runtime::{
+        child::reason::shorten,
+        handle::{signals::raise, supervisor::Supervisor},
+    },
 };
 
 /// The recipient of a signal is this prefix and a description. It is not a real child.
@@ -86,7 +89,7 @@ async fn report_exits(member: &Supervisor<()>, mut suspects: Suspects) {
         reports.retain(|suspect, _| current.contains(suspect));
         for suspect in current.into_iter().take(MAX_REPORTS) {
             let Some(signal) = signal(&suspect.name, EXITED) else { continue };
-            reports.entry(suspect).or_insert_with(|| member.raise(signal));
+            reports.entry(suspect).or_insert_with(|| raise(member, signal));
         }
 
         if suspects.changed().await.is_err() {
@@ -107,7 +110,7 @@ async fn report_missing_port(member: &Supervisor<()>) {
 
     loop {
         if has_entity_kinds || member.inner.router.local_runs.has_callable_run() {
-            report.get_or_insert_with(|| member.raise(signal.clone()));
+            report.get_or_insert_with(|| raise(member, signal.clone()));
         } else {
             drop(report.take());
         }
@@ -139,7 +142,7 @@ async fn report_failures(member: &Supervisor<()>) {
                 None if reports.len() >= MAX_REPORTS => continue,
                 None => warn(callee, &failure.reason),
             }
-            reports.insert(callee.clone(), (signal.clone(), member.raise(signal)));
+            reports.insert(callee.clone(), (signal.clone(), raise(member, signal)));
         }
 
         let changed = router.dial_failures().changed();
@@ -173,7 +176,7 @@ fn number(callee: &MemberName) -> u64 {
 }
 
 /// Returns the live members that any member reports, each with the most specific reason.
-pub(in crate::runtime) fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberName, String)> {
+pub fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberName, String)> {
     let members = node.members();
     // A member that is alone needs no calls.
     if members.len() < 2 {

@@ -80,12 +80,6 @@ impl ChildKinds {
         self.0.missing_state()
     }
 
-    /// Returns the value of [`Config::entities`] for these kinds.
-    #[doc(hidden)]
-    pub fn entities(&self) -> std::collections::BTreeMap<Kind, EntityMode> {
-        self.0.entities()
-    }
-
     /// Returns the names of the registered kinds.
     pub fn names(&self) -> impl Iterator<Item = &Kind> {
         self.0.names()
@@ -336,4 +330,9 @@ impl ChildRunner {
         }
         inputs
     }
+}
+
+/// Returns the value of [`Config::entities`] for these kinds.
+pub fn entity_modes(kinds: &ChildKinds) -> std::collections::BTreeMap<Kind, EntityMode> {
+    kinds.0.entities()
 }

@@ -5,7 +5,7 @@ use std::io::Cursor;
 use pogo_core::{
     id::ChildId,
     node::{Listing, Status},
-    runtime::{ClusterSnapshot, SnapshotFile, Supervisor},
+    runtime::{ClusterSnapshot, SnapshotFile, Supervisor, internal},
 };
 use serde_json::Value;
 
@@ -135,7 +135,7 @@ impl Site {
 async fn total(member: Supervisor<()>, ids: Vec<ChildId>) -> Option<i64> {
     let mut cents = 0;
     for id in &ids {
-        let Some(checkpoint) = member.stored_state(id).await.ok()? else { continue };
+        let Some(checkpoint) = internal::stored_state(&member, id).await.ok()? else { continue };
         let checkpoint: Value = serde_json::from_slice(&checkpoint).unwrap();
         if !checkpoint["outbox"][0].is_null() {
             return None;

@@ -73,7 +73,8 @@ fn upgrade(sim: &mut SimCluster) -> Vec<String> {
     sim.run_for(MINUTE).unwrap();
 
     let member = sim.supervisor("m2").unwrap();
-    let problems = sim.block_on(async move { internal::rollout_problems(&member).await });
+    let problems = sim
+        .block_on(async move { internal::inspect(&member, |node| node.rollout_problems()).await });
     let problems = problems.unwrap().unwrap().into_iter();
     problems.filter(|it| it.halts).map(|it| format!("{it:?}")).collect()
 }

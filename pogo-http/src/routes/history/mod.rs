@@ -17,7 +17,7 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event, Status},
-    runtime::internal::lookup_child,
+    runtime::internal::{self, lookup_child},
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
@@ -322,7 +322,7 @@ pub(crate) async fn show(
     let supervisor = api.supervisor()?;
     let history = Arc::clone(api.history());
     let child = id.clone();
-    let response = supervisor.beside_sieves(move || history.of_child(&child)).await;
+    let response = internal::inspect(supervisor, move |_| history.of_child(&child)).await;
     let response = response.unwrap_or_else(|_stopped| api.history().of_child(&id));
     if response.transitions.is_empty() && lookup_child(supervisor, &id).await?.is_none() {
         return Err(absent(&id));

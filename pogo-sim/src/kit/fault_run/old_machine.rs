@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::{
     id::MemberName,
-    runtime::{ClusterSnapshot, Supervisor},
+    runtime::{ClusterSnapshot, Supervisor, internal},
 };
 
 use super::{FaultRun, recovery::Outcome, unavailable};
@@ -103,12 +103,12 @@ impl FaultRun<'_> {
 }
 
 async fn write_witness(member: Supervisor<()>) -> Outcome<()> {
-    member.replace_deploy_record(WITNESS, None, Some("lost".into())).await?;
+    internal::replace_deploy_record(&member, WITNESS, None, Some("lost".into())).await?;
     Ok(())
 }
 
 async fn check_witness(member: Supervisor<()>) -> Outcome<()> {
-    if member.deploy_record(WITNESS).await?.is_some() {
+    if internal::deploy_record(&member, WITNESS).await?.is_some() {
         return Err("the records of the lost cluster have returned".into());
     }
     Ok(())

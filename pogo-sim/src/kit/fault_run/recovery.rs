@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, FutureExt, maybe_done};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Listing, Status},
-    runtime::{ClusterSnapshot, RestoreOptions, Supervisor},
+    runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
 
 use super::{FaultRun, STEP_TIMEOUT, unavailable};
@@ -196,7 +196,9 @@ fn stateful_children(snapshot: &ClusterSnapshot) -> Vec<ChildId> {
         false
     }));
 
-    ids.retain(|id| snapshot.saved_child(id).is_some_and(|it| it.saved_state().is_some()));
+    ids.retain(|id| {
+        internal::saved_child(snapshot, id).is_some_and(|it| it.saved_state().is_some())
+    });
     ids
 }
 
@@ -215,7 +217,7 @@ async fn needs_repetition(
     let is_empty = saved.children + saved.ended == 0 && !stateful.is_empty();
     if is_empty && !is_reported {
         for id in &stateful {
-            if member.stored_state(id).await?.is_some() {
+            if internal::stored_state(&member, id).await?.is_some() {
                 return Err(format!("it has written the state of {id}, but is not reported").into());
             }
         }

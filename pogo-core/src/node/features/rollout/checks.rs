@@ -25,13 +25,13 @@ impl Inspect<'_> {
         self.node().rollout.trial.stage()
     }
 
-    /// Returns the stage that decides the readiness probe.
-    pub(crate) const fn probe_stage(self) -> TrialStage {
+    /// Returns the stage that decides the readiness probe. A process that has been ready for a minute counts as proven.
+    pub const fn probe_stage(&self) -> TrialStage {
         self.node().rollout.trial.probe_stage()
     }
 
     /// Returns the problems of all members, sorted by name.
-    pub(crate) fn rollout_problems(self) -> Vec<RolloutProblem> {
+    pub fn rollout_problems(&self) -> Vec<RolloutProblem> {
         let node = self.node();
         let mut problems = Vec::new();
 

@@ -47,12 +47,6 @@ impl<R> ReplyTo<R> {
     pub fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
-
-    /// Lets the run move or become idle although this request is unanswered.
-    #[doc(hidden)]
-    pub fn allow_stop(&self) {
-        self.ticket.end();
-    }
 }
 
 impl<R: Serialize> ReplyTo<R> {
@@ -94,4 +88,9 @@ impl<R> fmt::Debug for ReplyTo<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReplyTo").field("is_wanted", &self.is_wanted()).finish_non_exhaustive()
     }
+}
+
+/// Lets the run move or become idle although this request is unanswered.
+pub fn allow_stop<R>(reply: &ReplyTo<R>) {
+    reply.ticket.end();
 }

@@ -11,6 +11,7 @@ use crate::{
         MembershipRequest,
         rows::{Contents, Home, LoadedRow, PageQuery, RowHead, RowRequest, RowResponse, Tag},
     },
+    runtime::handle::entity_support::boot,
 };
 
 /// The most rows in one request.
@@ -78,7 +79,7 @@ impl Access {
     /// Returns a tag that no other write has. The boot id is random, and the counter is unique within this process.
     pub(in crate::runtime) fn new_tag(&self) -> Tag {
         let mut hasher = Xxh3Default::new();
-        (self.handle.boot(), self.next_number()).hash(&mut hasher);
+        (boot(&self.handle), self.next_number()).hash(&mut hasher);
         Tag(hasher.digest())
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use super::Snapshot;
 use crate::node::Event;
 
-/// Selects the events for one subscriber. See [`Events::through`](crate::runtime::Events::through).
+/// Selects the events for one subscriber. See [`filter_events`](crate::runtime::internal::filter_events).
 ///
 /// For use by Pogo's own crates. A filter runs on the driver thread, so it must be fast and must
 /// not block or panic. Storing a supervisor handle in it would keep the supervisor alive.

@@ -12,7 +12,10 @@ use crate::{
         rollout::TrialStage,
         sets::{Manifest, amendment::Verdict},
     },
-    runtime::{error::Stopped, handle::access::Access},
+    runtime::{
+        error::Stopped,
+        handle::{access::Access, entity_support::extension},
+    },
     spec::ChildSpec,
     store::lock,
 };
@@ -37,7 +40,7 @@ pub(super) async fn apply_or_defer(
         return Ok(report);
     };
 
-    let deferred = member.handle().extension::<Deferred>();
+    let deferred = extension::<_, Deferred>(member.handle());
     if lock(&deferred.0).insert(set.clone()) {
         let message =
             "the set has another list under this revision; this one applies once all callers agree";

@@ -12,7 +12,7 @@ use crate::{
     node::{RequestError, StartChildError},
     runtime::{
         error::Stopped,
-        handle::{access::Access, supervisor::Supervisor},
+        handle::{access::Access, entity_support::detached, supervisor::Supervisor},
     },
     spec::{ChildSpec, limits},
 };
@@ -196,7 +196,7 @@ async fn apply_for(
 
     let specs = member.read(move |node| node.with_default_mode(specs)).await?;
     let report = if caller == Caller::Application {
-        amendment::apply_or_defer(member.handle().detached().access(), specs, options).await?
+        amendment::apply_or_defer(detached(member.handle()).access(), specs, options).await?
     } else {
         run(member.clone(), caller, specs, options).await?
     };

@@ -1,7 +1,7 @@
 //! Saves and restores snapshots, and reads and replaces the states of single children.
 
 // Rustdoc shows the groups of methods in the order of their modules.
-mod save;
+pub(in crate::runtime) mod save;
 pub(in crate::runtime) mod stream;
 
 mod codec;

@@ -10,7 +10,7 @@ use crate::{
         StartChildError, StartMode,
         features::snapshot::{NewState, SavedChild, Source},
     },
-    runtime::handle::access::Access,
+    runtime::handle::{access::Access, lookup::is_entity},
     spec::ChildSpec,
 };
 
@@ -56,7 +56,7 @@ async fn try_overwrite(
         }
 
         // An ordinary restore would bring back the saved outbox, and leaves a deleted entity alone.
-        if !member.handle().is_entity(id).await? {
+        if !is_entity(member.handle(), id).await? {
             return Ok(false);
         }
 

@@ -109,7 +109,6 @@ impl<B> Supervisor<B> {
     /// * The child is an entity, and its keys and messages cannot be decoded.
     /// * The child is temporary, or has not stopped within 30 s.
     /// * On gossip or libp2p, a failed member may still run the child.
-    /// * A live member runs 0.2.0 or earlier.
     ///
     /// After [`ChildStateError::Incomplete`] or [`ChildStateError::Stopped`], the state may have been replaced.
     ///
@@ -124,26 +123,7 @@ impl<B> Supervisor<B> {
         let json = serde_json::to_vec(state).map_err(|error| {
             refused(id, format!("the state cannot be written as JSON: {error}"))
         })?;
-        self.set_raw_state(id, json.into()).await
-    }
-
-    /// Like [`set_state`](Self::set_state), for the children of a custom driver, whose state need not be JSON.
-    ///
-    /// # Errors
-    /// As for `set_state`.
-    #[doc(hidden)]
-    pub async fn set_raw_state(
-        &self,
-        id: &ChildId,
-        state: Bytes,
-    ) -> Result<ReplacedState, ChildStateError> {
-        let member = &self.access();
-        match shard_once_synced(member, id).await? {
-            Some(shard) => {
-                Box::pin(replace_row(member, id, &shard, NewState::Given(state), false)).await
-            }
-            None => replace_state(member, id, &Source::Given(state)).await,
-        }
+        set_raw_state(self, id, json.into()).await
     }
 }
 
@@ -388,4 +368,22 @@ pub(in crate::runtime::operations) fn adapt_state(
 /// Returns the cause of an error, without any claim that the state is unchanged.
 fn reason_of(error: ChildStateError) -> String {
     if let ChildStateError::Refused { reason, .. } = error { reason } else { error.to_string() }
+}
+
+/// Like [`set_state`](Supervisor::set_state), for the children of a custom driver, whose state need not be JSON.
+///
+/// # Errors
+/// As for `set_state`.
+pub async fn set_raw_state<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+    state: Bytes,
+) -> Result<ReplacedState, ChildStateError> {
+    let member = &member.access();
+    match shard_once_synced(member, id).await? {
+        Some(shard) => {
+            Box::pin(replace_row(member, id, &shard, NewState::Given(state), false)).await
+        }
+        None => replace_state(member, id, &Source::Given(state)).await,
+    }
 }

@@ -21,25 +21,6 @@ const DURING_RESTORE: &str =
 
 /// # Save a snapshot
 impl<B> Supervisor<B> {
-    /// Reads the JSON of a child's latest checkpoint or handover. The child need not be running.
-    ///
-    /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped or the read fails. It is not retried.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe.
-    #[doc(hidden)]
-    pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
-        let member = &self.access();
-        if self.homes().shard_of(id).is_some() {
-            return Ok(row_checkpoint(member, id).await?);
-        }
-
-        let [state_key, _] = SavedChild::keys(id);
-        let record = member.get_records(vec![state_key]).await?.pop().flatten();
-        Ok(record.as_ref().and_then(state_json))
-    }
-
     /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons, sharded
     /// entities and fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///
@@ -198,10 +179,28 @@ pub(super) async fn read_epoch(member: &Access) -> Result<Option<TokenEpoch>, Ac
     Ok(carried.map(|record| TokenEpoch { number: record.stamp.version.hlc, counter: None }))
 }
 
-impl ClusterSnapshot {
-    /// Returns the records of one child, so that the simulator can check a restore.
-    #[doc(hidden)]
-    pub fn saved_child(&self, id: &ChildId) -> Option<&SavedChild> {
-        self.children.iter().find(|child| child.id == *id)
+/// Reads the JSON of a child's latest checkpoint or handover. The child need not be running.
+///
+/// # Errors
+/// Returns [`SnapshotError`] if the supervisor has stopped or the read fails. It is not retried.
+///
+/// # Cancel safety
+/// This method is cancel safe.
+pub async fn stored_state<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+) -> Result<Option<bytes::Bytes>, SnapshotError> {
+    let member = &member.access();
+    if member.homes().shard_of(id).is_some() {
+        return Ok(row_checkpoint(member, id).await?);
     }
+
+    let [state_key, _] = SavedChild::keys(id);
+    let record = member.get_records(vec![state_key]).await?.pop().flatten();
+    Ok(record.as_ref().and_then(state_json))
+}
+
+/// Returns the records of one child, so that the simulator can check a restore.
+pub fn saved_child<'a>(snapshot: &'a ClusterSnapshot, id: &ChildId) -> Option<&'a SavedChild> {
+    snapshot.children.iter().find(|child| child.id == *id)
 }

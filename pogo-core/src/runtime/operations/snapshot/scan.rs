@@ -24,7 +24,6 @@ const PAGE: usize = 4_096;
 type ScannedChild = (ChildId, Option<Box<RawValue>>);
 
 /// A scan in progress, on which `pogo-entity` builds its typed one. It wakes no child.
-#[doc(hidden)]
 pub struct StateScan {
     member: Access,
     kind: String,

@@ -12,6 +12,7 @@ use crate::{
         error::Stopped,
         handle::{
             access::{Access, AccessError, unavailable},
+            lookup::why_not_in_view,
             supervisor::Supervisor,
         },
         operations::rows::states::{choose_row_state, row_state},
@@ -198,7 +199,7 @@ pub(super) async fn read_states(
     quorum: Option<NonZeroU32>,
 ) -> Result<FoundStates, ChildStateError> {
     member.retrying(|| member.check_synced()).await?;
-    if let Some(reason) = member.handle().why_not_in_view(id).await? {
+    if let Some(reason) = why_not_in_view(member.handle(), id).await? {
         return Err(ChildStateError::Backend(unavailable(&reason)));
     }
 

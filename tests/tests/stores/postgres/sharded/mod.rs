@@ -10,6 +10,7 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo::{Builder, ChildId, RestoreOptions, SnapshotFile, Supervisor, entity::Context};
+use pogo_core::runtime::internal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -101,7 +102,8 @@ async fn total(member: &Supervisor) -> i64 {
     for id in (0..COUNT).flat_map(|at| [format!("wallet/{at}"), format!("card/{at}")]) {
         let id: ChildId = id.parse().unwrap();
         eventually(&format!("the outbox of {id} is empty"), WITHIN, || async {
-            let state = member.stored_state(&id).await.ok().flatten().ok_or(Value::Null)?;
+            let state =
+                internal::stored_state(member, &id).await.ok().flatten().ok_or(Value::Null)?;
             let state: Value = serde_json::from_slice(&state).unwrap();
             if state["outbox"][0].is_null() { Ok(()) } else { Err(state) }
         })
