@@ -3,7 +3,10 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use pogo::{AllBackends, BackendError, Backends};
+use pogo::{
+    backend::{AllBackends, Backends},
+    error::BackendError,
+};
 use pogo_core::store::EpochError as Refused;
 use serde_json::json;
 

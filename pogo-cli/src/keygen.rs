@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use pogo::{
-    BackendError,
+    error::BackendError,
     gossip::key::{Key, KeyError},
 };
 

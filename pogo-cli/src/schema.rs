@@ -1,7 +1,7 @@
 //! `pogo schema`: prints the SQL for the PostgreSQL backend.
 
 use clap::Args;
-use pogo::BackendError;
+use pogo::error::BackendError;
 
 /// Prints the SQL that creates or upgrades Pogo's schema in PostgreSQL
 ///

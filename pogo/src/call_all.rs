@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use tokio::time::timeout;
 
-use crate::{CallError, Callable, ChildId, Listing, Stopped, SupervisorOver};
+use crate::{CallError, Callable, ChildId, Listing, Stopped, backend::SupervisorOver};
 
 /// The same as for a single call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

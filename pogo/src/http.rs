@@ -51,7 +51,7 @@ pub use pogo_http::{
 };
 use tokio::net::TcpListener;
 
-use crate::SupervisorOver;
+use crate::backend::SupervisorOver;
 
 /// Serves `app` until SIGTERM or Ctrl-C, completes the requests in progress, and then leaves the cluster.
 ///

@@ -19,7 +19,10 @@ mod modules;
 pub use pogo_core::{
     id::{ChildId, FencingToken},
     node::{ChildInfo, Listing, Status, StopReason},
-    runtime::{CallError, Callable, Child, ChildContext, ChildRef, Exit, StartError, Stopped},
+    runtime::{
+        CallError, Callable, Child, ChildContext, ChildError, ChildKinds, ChildRef, Exit,
+        StartError, Stopped,
+    },
     spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown, limits},
 };
 
@@ -28,49 +31,17 @@ pub use self::{
     modules::{backend, child, cluster, error, monitor, snapshot},
 };
 
-// The other names that 0.2.0 had here. The documentation shows them in the modules. Rustdoc would not hide a glob.
+// Second paths to two modules of `backend`, which programs written after the examples of 0.8.0 use.
 #[doc(hidden)]
-pub use self::{
-    backends::AllBackends,
-    metrics::{metrics_text, traffic_metrics, traffic_text},
-};
-#[doc(hidden)]
-pub use pogo_core::{
-    id,
-    id::{
-        BootId, ClusterName, Generation, IdError, Incarnation, Kind, MemberId, MemberName, RunId,
-        Scope, SetName,
-    },
-    membership,
-    membership::{
-        DownReason, Health, MemberStatus, Membership, MembershipError, QuorumHealth, Role,
-    },
-    node::{
-        AllowListError, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
-        FailedChild, LeavePlan, MemberView, MissingState, PendingReason, RequestError,
-        StartChildError, Started, StopDelay, StuckWrites, Terminated,
-    },
-    placement, record,
-    runtime::{
-        ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,
-        Builder as BuilderOver, BusyGuard, Calling, ChildError, ChildKinds, ChildState,
-        ChildStateError, ChildWatch, ClusterSnapshot, DrainOutcome, EventItem, Events,
-        HandOverError, Histogram, MemoryOnly, Metrics, ModeChange, Naming, Replied, ReplyTo,
-        RestoreOptions, RestoreReport, RetireError, ShardedKind, Snapshot, SnapshotError,
-        SnapshotFile, SnapshotFormatError, SnapshotStream, SnapshotSummary, StateChoice,
-        StateError, StateVersion, StopDeadline, Supervisor as SupervisorOver, WaitError,
-    },
-    spec::{Handover, Labels, PlacementRules, SpecError},
-    time,
-};
+pub use pogo_core::{id, membership};
 
 /// One member of a cluster, with every backend of this build.
 #[cfg(not(doc))]
-pub type Supervisor = pogo_core::runtime::Supervisor<AllBackends>;
+pub type Supervisor = pogo_core::runtime::Supervisor<backend::AllBackends>;
 
 /// Configures and starts a [`Supervisor`].
 #[cfg(not(doc))]
-pub type Builder = pogo_core::runtime::Builder<AllBackends>;
+pub type Builder = pogo_core::runtime::Builder<backend::AllBackends>;
 
 // The page of a type alias has no methods without JavaScript, and no link leads to it. The documentation therefore
 // shows the generic types in place of their aliases.

@@ -5,10 +5,7 @@ pub mod child {
     pub use pogo_core::{
         id::{Generation, Kind, RunId},
         node::{AllowList, MissingState},
-        runtime::{
-            BusyGuard, Calling, ChildError, ChildKinds, IntoExit, Replied, ReplyTo, StopDeadline,
-            Watchdog,
-        },
+        runtime::{BusyGuard, Calling, IntoExit, Replied, ReplyTo, StopDeadline, Watchdog},
         spec::{AppStatus, Handover, Labels, PlacementRules},
     };
 
@@ -33,7 +30,9 @@ pub mod monitor {
             Ending, Event, Exclusion, ExitReason, Explanation, FailedChild, PendingReason,
             StopDelay, StuckWrites,
         },
-        runtime::{CallMetrics, ChildWatch, EventItem, Events, Histogram, Metrics, Snapshot},
+        runtime::{
+            CallMetrics, ChildWatch, EventItem, Events, Histogram, Metrics, ModeChange, Snapshot,
+        },
     };
 
     pub use crate::metrics::{metrics_text, traffic_metrics, traffic_text};
@@ -69,9 +68,7 @@ pub mod error {
 /// Rule numbers such as R13 refer to `design/algorithm/` in the repository.
 pub mod backend {
     pub use pogo_core::{
-        id, membership,
-        membership::Membership,
-        placement, record,
+        id, membership, placement, record,
         runtime::{Backend, BackendUrl, Backends, MemoryOnly, Naming},
         time,
     };

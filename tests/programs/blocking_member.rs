@@ -11,7 +11,7 @@ mod program {
     use std::{error::Error, thread, time::Duration};
 
     use pogo::{
-        Args, ChildContext, ChildId, ChildSpec, Exclusivity, FencingToken, Kind, Supervisor,
+        Args, ChildContext, ChildId, ChildSpec, Exclusivity, FencingToken, Supervisor, child::Kind,
     };
     use rustix::time::{ClockId, clock_gettime};
     use tokio::signal::unix::{SignalKind, signal};

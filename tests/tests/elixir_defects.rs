@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use pogo::{
-    ChildContext, ChildId, ChildInfo, ChildSpec, DrainOutcome, Event, EventItem, ExitReason,
-    Restart, StartChildError, Started, Status, Supervisor, Terminated,
+    ChildContext, ChildId, ChildInfo, ChildSpec, Restart, Status, Supervisor,
+    cluster::{DrainOutcome, Started, Terminated},
+    error::StartChildError,
+    monitor::{Event, EventItem, ExitReason},
 };
 use pogo_test_support::record_latency;
 use tokio::time::timeout;

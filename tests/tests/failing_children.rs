@@ -9,8 +9,10 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo::{
-    Args, Child, ChildContext, ChildId, ChildInfo, ChildSpec, Event, Events, Exit, ExitReason,
-    MemberId, Shutdown, Status, StopReason, Supervisor, Terminated,
+    Args, Child, ChildContext, ChildId, ChildInfo, ChildSpec, Exit, Shutdown, Status, StopReason,
+    Supervisor,
+    cluster::{MemberId, Terminated},
+    monitor::{Event, Events, ExitReason},
 };
 
 use crate::cluster::{

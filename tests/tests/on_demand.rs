@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::join_all;
 use pogo::{
     Builder, CallError, Callable, Child, ChildContext, ChildRef, ChildSpec, Exclusivity, Exit,
-    Restart, RestoreOptions, Status, StopReason, Supervisor,
+    Restart, Status, StopReason, Supervisor, snapshot::RestoreOptions,
 };
 use pogo_test_support::by_tier;
 use tokio::{sync::RwLock, time::interval};

@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use pogo::{
-    Builder, ChildId, ChildSpec, Event, Exclusivity, FencingToken, Listing, StopReason, Supervisor,
+    Builder, ChildId, ChildSpec, Exclusivity, FencingToken, Listing, StopReason, Supervisor,
+    monitor::Event,
 };
 use pogo_core::memory::HubConfig;
 

@@ -23,7 +23,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo::{
+use pogo::backend::{
     id::{ClusterName, MemberName, Scope},
     membership::{Capabilities, Membership},
 };

@@ -8,7 +8,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo::id::MemberName;
+use pogo::backend::id::MemberName;
 use tokio::time::sleep;
 
 use super::store::{Commit, Result, Revision, Row, Store, ambiguous, unavailable};

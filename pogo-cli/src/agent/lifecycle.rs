@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use pogo::{DrainReport, Event, EventItem, MemberStatus, MemberView, Supervisor};
+use pogo::{
+    Supervisor,
+    cluster::{DrainReport, MemberStatus, MemberView},
+    monitor::{Event, EventItem},
+};
 use pogo_core::runtime::internal::{self, EventFilter};
 
 use super::shutdown::ShutdownSignal;

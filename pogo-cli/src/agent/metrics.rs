@@ -31,7 +31,7 @@ impl AgentMetrics {
 
     /// Returns a new registry with the current values.
     pub(super) async fn collect(&self) -> MetricsRegistry {
-        let registry = pogo::traffic_metrics();
+        let registry = pogo::monitor::traffic_metrics();
         if let Some(supervisor) = self.supervisor.get() {
             register_metrics(&registry, &self.board, supervisor).await;
         }

@@ -488,7 +488,7 @@ fn finish(end: End) -> Departure {
     }
 }
 
-fn warn_if_incomplete(report: &pogo::DrainReport) {
+fn warn_if_incomplete(report: &pogo::cluster::DrainReport) {
     if let Some(first) = report.children.left_behind.first() {
         tracing::warn!(
             target: log::TARGET,

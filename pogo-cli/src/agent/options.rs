@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use pogo::placement::MaxLoad;
+use pogo::backend::placement::MaxLoad;
 
 use crate::text::{address, backend, duration, label, option_name, parsed};
 

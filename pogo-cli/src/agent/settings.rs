@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::{ChildSpec, placement::MaxLoad};
+use pogo::{ChildSpec, backend::placement::MaxLoad};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use toml::Spanned;
 

@@ -10,7 +10,8 @@ use std::{
 use bytes::Bytes;
 use hyper::Method;
 use pogo::{
-    Args, ChildId, ChildInfo, ChildSpec, Ending, Exclusivity, Kind, MemberView, Shutdown, Status,
+    Args, ChildId, ChildInfo, ChildSpec, Exclusivity, Shutdown, Status, child::Kind,
+    cluster::MemberView, monitor::Ending,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use pogo::{ChildInfo, Exclusion, MemberView, Status};
+use pogo::{ChildInfo, Status, cluster::MemberView, monitor::Exclusion};
 use pogo_http::{
     display::distance,
     folding::ShardedItem,
@@ -68,7 +68,11 @@ pub(super) fn member_version(member: &MemberView) -> String {
 
 /// Returns the mark of a member that does not vote, to follow its status.
 pub(super) fn role_suffix(member: &MemberView) -> String {
-    if member.role == pogo::Role::Voter { String::new() } else { format!(", {}", member.role) }
+    if member.role == pogo::backend::membership::Role::Voter {
+        String::new()
+    } else {
+        format!(", {}", member.role)
+    }
 }
 
 /// Formats the reason why a member is not eligible to run a child.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use pogo::{MemberId, MemberView, StopDelay};
+use pogo::{
+    cluster::{MemberId, MemberView},
+    monitor::StopDelay,
+};
 use pogo_core::id::BootId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

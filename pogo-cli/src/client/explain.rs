@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use hyper::Method;
 use pogo::{
-    Child as _, Explanation,
+    Child as _,
     http::{Line, Pen},
+    monitor::Explanation,
 };
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
@@ -102,7 +103,7 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     section("members that cannot run the child", rejected.collect());
 
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
-    let delay = explanation.stop_delay.filter(|delay| *delay != pogo::StopDelay::Busy);
+    let delay = explanation.stop_delay.filter(|delay| *delay != pogo::monitor::StopDelay::Busy);
     section("delayed move", busy.chain(delay.map(|delay| delay.to_string())).collect());
     let siblings = explanation.held_up_by.iter().map(ToString::to_string);
     section("children of its group that the move waits for", siblings.collect());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Method;
-use pogo::{ChildInfo, MemberView};
+use pogo::{ChildInfo, cluster::MemberView};
 use pogo_http::folding::{Role, Roles, ShardedItem, is_folded, unhealthy_entity};
 
 use super::{

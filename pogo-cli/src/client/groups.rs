@@ -6,7 +6,7 @@ use std::{
 };
 
 use hyper::Method;
-use pogo::{ChildId, ChildInfo, Ending};
+use pogo::{ChildId, ChildInfo, monitor::Ending};
 use serde::Deserialize;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Commands that list, cordon and forget members, and preview a drain.
 
 use hyper::Method;
-use pogo::{DownReason, LeavePlan, MemberView};
+use pogo::cluster::{DownReason, LeavePlan, MemberView};
 use pogo_http::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,10 @@ use std::{
     path::PathBuf,
 };
 
-use pogo::{IdError, SpecError, http::TokenError};
+use pogo::{
+    error::{IdError, SpecError},
+    http::TokenError,
+};
 
 use crate::text::{NameError, printable_lines};
 

@@ -7,7 +7,7 @@ use std::{
 
 use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
-use pogo::{ChildId, ChildInfo, Kind};
+use pogo::{ChildId, ChildInfo, child::Kind};
 use pogo_core::shell::ShellWord;
 
 use super::{api::Client, outcome::ClientError};

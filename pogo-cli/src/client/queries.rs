@@ -1,7 +1,7 @@
 //! Queries about one child.
 
 use hyper::Method;
-use pogo::{ChildInfo, ChildSpec, Ending};
+use pogo::{ChildInfo, ChildSpec, monitor::Ending};
 
 use super::{
     api::{Client, path_of},

@@ -1,6 +1,6 @@
 //! Describes the result of `pogo snapshot restore`, and what the operator must do next.
 
-use pogo::{ChildId, RestoreReport};
+use pogo::{ChildId, snapshot::RestoreReport};
 use pogo_core::shell::Advice;
 
 use super::table::printable;

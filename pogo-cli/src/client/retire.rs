@@ -2,7 +2,7 @@
 
 use clap::Args;
 use hyper::Method;
-use pogo::Kind;
+use pogo::child::Kind;
 use pogo_http::kinds::Retirement;
 
 use super::{

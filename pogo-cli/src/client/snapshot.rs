@@ -15,7 +15,7 @@ use clap::Subcommand;
 use futures_util::stream;
 use http_body_util::BodyExt;
 use hyper::{Method, body::Incoming};
-use pogo::{RestoreReport, SnapshotFile, SnapshotSummary};
+use pogo::snapshot::{RestoreReport, SnapshotFile, SnapshotSummary};
 use pogo_http::spool::Spool;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

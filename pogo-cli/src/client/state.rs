@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use humantime::format_rfc3339_seconds;
 use hyper::Method;
-use pogo::{ChildState, StateChoice, StateVersion, snapshot::ReplacedState};
+use pogo::snapshot::{ChildState, ReplacedState, StateChoice, StateVersion};
 use pogo_core::shell::ShellWord;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;

@@ -7,7 +7,7 @@ use std::{
 
 use clap::Args;
 use hyper::Method;
-use pogo::{ChildInfo, Explanation, Status};
+use pogo::{ChildInfo, Status, monitor::Explanation};
 use pogo_http::status::{ClusterStatus, problem};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};

@@ -14,7 +14,7 @@ use std::{
 use futures_util::future::try_join_all;
 use pogo::{
     Callable, Child, ChildContext, ChildError, ChildId, ChildRef, Exit, Status, Stopped,
-    SupervisorOver,
+    backend::SupervisorOver,
 };
 use serde::{Deserialize, Serialize};
 

@@ -82,7 +82,7 @@ fn exported(cluster: &str) -> String {
     let mut on_store = Metrics::default();
     on_store.storage = Some(Storage::new(1, 2));
     on_store.hold_ages = Some(on_store.gaps.clone());
-    on_store.quorum = Some(pogo::QuorumHealth::new(std::num::NonZeroU32::MIN));
+    on_store.quorum = Some(pogo::backend::membership::QuorumHealth::new(std::num::NonZeroU32::MIN));
     page + &on_store.to_string() + &entity_metrics(cluster)
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pogo::{AllBackends, backend::Backends};
+use pogo::backend::{AllBackends, Backends};
 use pogo_core::{
     id::BootId,
     membership::{Join, MemberMetadata, MemberStatus, NameChoice, OwnedUpdate, Session},

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pogo::{MemberName, Supervisor, membership::Stream};
+use pogo::{Supervisor, backend::membership::Stream, cluster::MemberName};
 use pogo_core::runtime::internal;
 use pogo_test_support::{by_tier, record_latency};
 use tokio::{

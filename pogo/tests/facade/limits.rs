@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use pogo::{
-    Args, ChildSpec, ClusterName, IdError, Kind, MemberName, Scope, Shutdown, StartError,
-    child::AppStatus, limits, prelude::*,
+    Args, ChildSpec, Shutdown, StartError,
+    child::{AppStatus, Kind},
+    cluster::{ClusterName, MemberName, Scope},
+    error::IdError,
+    limits,
+    prelude::*,
 };
 
 use crate::member;

@@ -11,7 +11,7 @@ mod quorum;
 
 use std::time::Duration;
 
-use pogo::{BackendError, Builder, MemberView, StartError, prelude::*};
+use pogo::{Builder, StartError, cluster::MemberView, error::BackendError, prelude::*};
 
 /// Timeout for waits, long enough for a busy machine.
 const WITHIN: Duration = Duration::from_secs(30);
@@ -90,4 +90,11 @@ async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     );
     assert!(matches!(refusal("memory").await, BackendError::Malformed { .. }));
     assert!(matches!(refusal("memory://x?name=").await, BackendError::Id(_)));
+}
+
+#[test]
+fn modules_of_the_backend_keep_their_root_paths() {
+    let name: pogo::id::MemberName = "a".parse::<pogo::backend::id::MemberName>().unwrap();
+    let role: pogo::membership::Role = pogo::backend::membership::Role::Voter;
+    assert_eq!((name.as_str(), role), ("a", pogo::membership::Role::Voter));
 }

@@ -1,8 +1,10 @@
 //! Tests a member's own name and address, and custom backend URL schemes.
 
 use pogo::{
-    Args, Backend, BackendError, BackendUrl, Backends, ChildSpec, MemoryOnly, Naming,
-    SupervisorOver, prelude::*,
+    Args, ChildSpec,
+    backend::{Backend, BackendUrl, Backends, MemoryOnly, Naming, SupervisorOver},
+    error::BackendError,
+    prelude::*,
 };
 
 use crate::{WITHIN, member};

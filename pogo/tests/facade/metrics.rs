@@ -1,6 +1,6 @@
 //! Tests the metrics available to an application that embeds Pogo.
 
-use pogo::{Args, ChildSpec, Restart, metrics_text, prelude::*};
+use pogo::{Args, ChildSpec, Restart, monitor::metrics_text, prelude::*};
 
 use crate::{Idle, WITHIN, member};
 

@@ -3,7 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use pogo::{
-    Args, ChildInfo, ChildSpec, Exclusivity, MemberName, Status, Stopped, WaitError,
+    Args, ChildInfo, ChildSpec, Exclusivity, Status, Stopped,
+    cluster::MemberName,
+    error::WaitError,
     memory::{HubConfig, MemoryBackend},
     prelude::*,
 };

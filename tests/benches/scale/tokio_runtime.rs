@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pogo::{Batch, ChildContext, Listing, MemberName, Status, Supervisor};
+use pogo::{
+    ChildContext, Listing, Status, Supervisor,
+    cluster::{Batch, MemberName},
+};
 use pogo_core::{
     id::{ClusterName, Scope},
     memory::MemoryBackend,

@@ -6,10 +6,12 @@ use std::{fmt::Debug, time::Duration};
 
 use futures_util::FutureExt;
 use pogo::{
-    Args, Batch, ChildContext, ChildId, ChildInfo, ChildSpec, ClusterName, Event, EventItem,
-    Events, Exclusivity, Handover, IdError, Kind, Listing, MemberName, MemberView, PendingReason,
-    RequestError, Scope, Shutdown, SpecError, StartChildError, Started, Status, Supervisor,
-    Terminated,
+    Args, ChildContext, ChildId, ChildInfo, ChildSpec, Exclusivity, Listing, Shutdown, Status,
+    Supervisor,
+    child::{Handover, Kind},
+    cluster::{Batch, ClusterName, MemberName, MemberView, Scope, Started, Terminated},
+    error::{IdError, RequestError, SpecError, StartChildError},
+    monitor::{Event, EventItem, Events, PendingReason},
 };
 
 use crate::cluster::{

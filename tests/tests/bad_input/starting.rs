@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use pogo::{
-    BackendError, Builder, ChildContext, Event, Exclusivity, IdError, MemberName, MemberView,
-    MembershipError, StartChildError, StartError, Supervisor,
+    Builder, ChildContext, Exclusivity, StartError, Supervisor,
+    cluster::{MemberName, MemberView},
+    error::{BackendError, IdError, MembershipError, StartChildError},
+    monitor::Event,
 };
 use pogo_core::{membership::Guarantee, memory::HubConfig};
 use tokio::time::timeout;

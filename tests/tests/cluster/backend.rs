@@ -3,7 +3,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use pogo::{AllBackends, Backends, Membership, MembershipError};
+use pogo::{
+    backend::{AllBackends, Backends, membership::Membership},
+    error::MembershipError,
+};
 use pogo_conformance::free_address;
 use pogo_core::{
     membership::{Capabilities, Join, MissingSetting, Session},

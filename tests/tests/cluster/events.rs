@@ -1,6 +1,9 @@
 //! Reading a member's stream of events.
 
-use pogo::{Event, EventItem, Events, Supervisor};
+use pogo::{
+    Supervisor,
+    monitor::{Event, EventItem, Events},
+};
 use tokio::time::timeout;
 
 use super::WITHIN;

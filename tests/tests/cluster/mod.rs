@@ -18,8 +18,9 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo::{
-    Args, Builder, Child, ChildContext, ChildId, ChildInfo, ChildSpec, Exit, Listing, MemberName,
-    MemberView, Started, Status, Supervisor,
+    Args, Builder, Child, ChildContext, ChildId, ChildInfo, ChildSpec, Exit, Listing, Status,
+    Supervisor,
+    cluster::{MemberName, MemberView, Started},
 };
 use pogo_core::{
     memory::{HubConfig, MemoryBackend},
@@ -326,7 +327,7 @@ pub(crate) async fn members_of(member: &Supervisor) -> Vec<MemberView> {
 
 /// Starts new children and asserts that each is accepted.
 pub(crate) async fn accepted(member: &Supervisor, specs: impl IntoIterator<Item = ChildSpec>) {
-    for started in member.start_children(specs, pogo::Batch::EachAlone).await {
+    for started in member.start_children(specs, pogo::cluster::Batch::EachAlone).await {
         assert_eq!(started.expect("start failed"), Started::Accepted);
     }
 }

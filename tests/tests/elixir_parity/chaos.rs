@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use pogo::{Batch, ChildId, ChildSpec, Started, Supervisor, Terminated};
+use pogo::{
+    ChildId, ChildSpec, Supervisor,
+    cluster::{Batch, Started, Terminated},
+};
 
 use crate::cluster::{
     Cluster, KillableMember, On, WITHIN, eventually, members_of, running, steady, steady_with,

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use pogo::{
-    ChildContext, ChildId, ChildInfo, ChildSpec, Listing, Restart, Started, Status, Supervisor,
-    Terminated,
+    ChildContext, ChildId, ChildInfo, ChildSpec, Listing, Restart, Status, Supervisor,
+    cluster::{Started, Terminated},
 };
 use serde_json::json;
 

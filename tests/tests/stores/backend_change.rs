@@ -6,7 +6,12 @@ use std::{
     time::Duration,
 };
 
-use pogo::{Args, Batch, ClusterSnapshot, Exclusivity, RestoreOptions, prelude::*};
+use pogo::{
+    Args, Exclusivity,
+    cluster::Batch,
+    prelude::*,
+    snapshot::{ClusterSnapshot, RestoreOptions},
+};
 
 use crate::{etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, wait::eventually};
 

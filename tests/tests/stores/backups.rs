@@ -11,8 +11,9 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo::{
-    RestoreOptions, SnapshotFile, Supervisor,
+    Supervisor,
     entity::{Context, Entity, EntityRef, Handlers, Reply},
+    snapshot::{RestoreOptions, SnapshotFile},
 };
 use pogo_conformance::free_address;
 use pogo_core::runtime::internal;

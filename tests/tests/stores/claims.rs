@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU32;
 
-use pogo::{ChildId, Event, Exclusivity, FencingToken, Status, StopReason, Supervisor};
+use pogo::{ChildId, Exclusivity, FencingToken, Status, StopReason, Supervisor, monitor::Event};
 
 use crate::{
     each_store::{Store, StoreServer, on_each_store},
@@ -66,7 +66,7 @@ async fn runs_unclaimed(members: &[&Supervisor], id: &ChildId) {
     }
 }
 
-async fn stopped_as(events: &mut pogo::Events, child: &ChildId) -> StopReason {
+async fn stopped_as(events: &mut pogo::monitor::Events, child: &ChildId) -> StopReason {
     next(events, "the child is stopping", |event| match event {
         Event::RunStopping { id, reason, .. } if id == child => Some(reason.clone()),
         _ => None,

@@ -2,7 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pogo::{Event, Exclusivity, Health, StartError, Supervisor, entity::Entity};
+use pogo::{
+    Exclusivity, StartError, Supervisor,
+    entity::Entity,
+    monitor::{Event, Health},
+};
 
 use crate::{
     each_store::{Store, on_each_store, open},

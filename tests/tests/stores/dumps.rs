@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pogo::{Args, ClusterSnapshot, prelude::*};
+use pogo::{Args, prelude::*, snapshot::ClusterSnapshot};
 use pogo_core::{
     membership::{DumpCursor, Put},
     record::{Key, Record},

@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use pogo::{AllBackends, Backends, Builder, Membership, Supervisor};
+use pogo::{
+    Builder, Supervisor,
+    backend::{AllBackends, Backends, membership::Membership},
+};
 
 use crate::{
     etcd::{self, Authority},

@@ -6,7 +6,10 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo::{ChildId, Event, EventItem, Health, Supervisor};
+use pogo::{
+    ChildId, Supervisor,
+    monitor::{Event, EventItem, Health},
+};
 use pogo_membership_etcd::EtcdMembership;
 use tokio::time::{Instant, interval};
 

@@ -10,8 +10,9 @@ use std::{
 };
 
 use pogo::{
-    ChildContext, ChildId, Event, Exclusivity, FencingToken, Health, Listing, MemberName, Status,
-    StopReason, Supervisor,
+    ChildContext, ChildId, Exclusivity, FencingToken, Listing, Status, StopReason, Supervisor,
+    cluster::MemberName,
+    monitor::{Event, Health},
 };
 use rustix::{
     process::Signal,

@@ -8,7 +8,8 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo::{
-    Args, Batch, Listing,
+    Args, Listing,
+    cluster::Batch,
     prelude::*,
     schedule::{Schedule, ScheduleState},
 };

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pogo::{
-    ChildContext, ChildId, Health, Supervisor,
+    ChildContext, ChildId, Supervisor,
+    backend::membership::Storage,
     entity::{Cause, EntityError},
-    membership::Storage,
+    monitor::Health,
 };
 use serde::{Deserialize, Serialize};
 

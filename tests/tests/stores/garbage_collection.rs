@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo::{Args, Batch, prelude::*};
+use pogo::{Args, cluster::Batch, prelude::*};
 use pogo_core::runtime::internal;
 use pogo_test_support::by_tier;
 

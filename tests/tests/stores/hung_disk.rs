@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pogo::Health;
+use pogo::monitor::Health;
 use tokio::time::timeout;
 
 use crate::{

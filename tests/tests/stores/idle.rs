@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pogo::{
-    Args, Batch, ChildContext, ChildId, ChildSpec, Kind, Listing, MemberStatus, Status, Supervisor,
+    Args, ChildContext, ChildId, ChildSpec, Listing, Status, Supervisor,
+    child::Kind,
+    cluster::{Batch, MemberStatus},
 };
 use tokio::time::Instant;
 

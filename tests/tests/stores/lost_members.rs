@@ -1,6 +1,6 @@
 //! Tests a member of a lost cluster that returns after a snapshot has been restored into a new one.
 
-use pogo::{Health, RestoreOptions};
+use pogo::{monitor::Health, snapshot::RestoreOptions};
 
 use crate::{
     each_store::{Store, on_each_store},

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use pogo::{Batch, ChildId, Health, Supervisor};
+use pogo::{ChildId, Supervisor, cluster::Batch, monitor::Health};
 use pogo_conformance::free_address;
 use pogo_core::{membership::ClaimOutcome, record::Key};
 

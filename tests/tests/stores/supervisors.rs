@@ -3,9 +3,11 @@
 use std::fmt::Debug;
 
 use pogo::{
-    Args, Builder, ChildContext, ChildId, ChildInfo, ChildSpec, Event, EventItem, Events, Health,
-    Kind, MemberName, Snapshot, Supervisor,
-    placement::{Candidate, ChildKey, owner},
+    Args, Builder, ChildContext, ChildId, ChildInfo, ChildSpec, Supervisor,
+    backend::placement::{Candidate, ChildKey, owner},
+    child::Kind,
+    cluster::MemberName,
+    monitor::{Event, EventItem, Events, Health, Snapshot},
 };
 use pogo_core::runtime::internal;
 pub(crate) use pogo_test_support::ledger::Ledger;

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use pogo::{ChildId, ChildSpec, MemberView};
+use pogo::{ChildId, ChildSpec, cluster::MemberView};
 use pogo_core::id::Generation;
 use serde::Deserialize;
 

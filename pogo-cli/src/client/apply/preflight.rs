@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pogo::{ChildId, ChildSpec, Ending};
+use pogo::{ChildId, ChildSpec, monitor::Ending};
 
 use super::plan::Plan;
 use crate::client::{

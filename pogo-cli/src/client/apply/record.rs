@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, mem, num::NonZeroUsize};
 
 use hyper::Method;
-use pogo::{ChildId, ChildSpec, MemberName};
+use pogo::{ChildId, ChildSpec, cluster::MemberName};
 use serde::{Deserialize, Serialize};
 
 use super::{heartbeat::Heartbeat, options::DeployArgs};

@@ -8,7 +8,7 @@ use std::{
     fmt,
 };
 
-use pogo::{ChildId, ChildSpec, placement::disruption_budget};
+use pogo::{ChildId, ChildSpec, backend::placement::disruption_budget};
 
 use super::cluster::Children;
 use crate::{

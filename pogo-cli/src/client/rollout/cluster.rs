@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io};
 
 use hyper::Method;
-use pogo::{ChildId, ChildInfo, ChildSpec, MemberView};
+use pogo::{ChildId, ChildInfo, ChildSpec, cluster::MemberView};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use pogo::{ChildId, ChildSpec, Ending};
+use pogo::{ChildId, ChildSpec, monitor::Ending};
 use pogo_core::id::Generation;
 
 use super::cluster::{Children, Cluster, Report};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use pogo::{ChildInfo, Explanation, MemberName, Status};
+use pogo::{ChildInfo, Status, cluster::MemberName, monitor::Explanation};
 
 use super::cluster::Cluster;
 use crate::client::{api::path_of, readiness::is_ready};

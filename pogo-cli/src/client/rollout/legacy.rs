@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io};
 
 use bytes::Bytes;
 use hyper::Method;
-use pogo::{ChildId, ChildSpec, Kind};
+use pogo::{ChildId, ChildSpec, child::Kind};
 use serde::de::IgnoredAny;
 
 use crate::{

@@ -5,7 +5,7 @@ use std::{
     num::NonZeroUsize,
 };
 
-use pogo::{ChildId, MemberName};
+use pogo::{ChildId, cluster::MemberName};
 use tokio::time::Instant;
 
 use super::{

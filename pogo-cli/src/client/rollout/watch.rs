@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use humantime::format_duration;
-use pogo::{Child, ChildId, ChildInfo, ChildSpec, Ending, MemberName, Restart, Status};
+use pogo::{
+    Child, ChildId, ChildInfo, ChildSpec, Restart, Status, cluster::MemberName, monitor::Ending,
+};
 use pogo_http::status::is_healthy;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

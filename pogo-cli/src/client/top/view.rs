@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, mem::replace};
 
-use pogo::{ChildId, ChildInfo, MemberView};
+use pogo::{ChildId, ChildInfo, cluster::MemberView};
 use pogo_http::folding::Roles;
 use ratatui::{
     Frame,

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pogo::{
-    Histogram,
+    monitor::Histogram,
     schedule::{Outcome, RunRecord},
 };
 

@@ -17,7 +17,10 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use pogo::{AllBackends, BackendError, Backends, IdError, SpecError, placement::MaxLoad};
+use pogo::{
+    backend::{AllBackends, Backends, placement::MaxLoad},
+    error::{BackendError, IdError, SpecError},
+};
 use pogo_core::membership::MembershipError;
 
 pub(crate) use self::options::BenchCommand;

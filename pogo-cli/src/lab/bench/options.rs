@@ -7,7 +7,7 @@ use clap::{
     builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
     value_parser,
 };
-use pogo::placement::MaxLoad;
+use pogo::backend::placement::MaxLoad;
 
 use crate::text::{backend, duration, parsed};
 

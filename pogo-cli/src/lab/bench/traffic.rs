@@ -1,6 +1,6 @@
 //! Reads backend traffic counters from the agents or from the store's servers.
 
-use pogo::BackendError;
+use pogo::error::BackendError;
 
 use super::BenchError;
 use crate::{client::Connection, lab::local_cluster::Member};

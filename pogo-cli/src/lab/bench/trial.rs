@@ -8,8 +8,11 @@ use std::{
 
 use futures_util::future::{OptionFuture, try_join_all};
 use pogo::{
-    Args, ChildId, ChildSpec, Kind, MemberName, SpecError,
-    placement::{Candidate, ChildKey, MaxLoad, owner},
+    Args, ChildId, ChildSpec,
+    backend::placement::{Candidate, ChildKey, MaxLoad, owner},
+    child::Kind,
+    cluster::MemberName,
+    error::SpecError,
 };
 use tokio::time::{sleep, timeout};
 

@@ -18,17 +18,19 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use pogo::{
-    BootId, MemberId,
-    membership::{
-        Capabilities, ChallengeRecords, ClaimOutcome, Claims, DumpCursor, DumpPage, Event,
-        ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError, MissingSetting,
-        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, Storage, Stream, Suspects,
-        TokenEpoch,
-        holds::Holds,
-        rows::{RowRequest, RowResponse, Rows},
+    backend::{
+        membership::{
+            Capabilities, ChallengeRecords, ClaimOutcome, Claims, DumpCursor, DumpPage, Event,
+            ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError,
+            MissingSetting, OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords,
+            Storage, Stream, Suspects, TokenEpoch,
+            holds::Holds,
+            rows::{RowRequest, RowResponse, Rows},
+        },
+        record::{Key, Record, Stamp},
+        time::Timestamp,
     },
-    record::{Key, Record, Stamp},
-    time::Timestamp,
+    cluster::{BootId, MemberId},
 };
 use tokio::sync::{mpsc, watch};
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo::{Backend, Batch, ChildSpec, Supervisor};
+use pogo::{ChildSpec, Supervisor, backend::Backend, cluster::Batch};
 use tokio::{runtime, task::spawn_blocking, time::timeout};
 
 use super::{
@@ -76,7 +76,7 @@ impl DemoCluster for InProcessCluster {
     async fn uncordon(&self, name: &str) -> Result<(), DemoError> {
         let member = self.members.get(name).ok_or(DemoError::NoMember)?;
         let name = name
-            .parse::<pogo::MemberName>()
+            .parse::<pogo::cluster::MemberName>()
             .map_err(io::Error::other)
             .map_err(DemoError::System)?;
         member.supervisor.uncordon(&name).await.map_err(io::Error::other).map_err(DemoError::System)
@@ -168,7 +168,10 @@ impl Drop for ChildRuntime {
 
 #[cfg(test)]
 mod tests {
-    use pogo::{AllBackends, Backends, Event, EventItem, membership::DownReason};
+    use pogo::{
+        backend::{AllBackends, Backends, membership::DownReason},
+        monitor::{Event, EventItem},
+    };
 
     use super::*;
 

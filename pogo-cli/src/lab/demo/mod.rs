@@ -24,7 +24,9 @@ use std::{
 };
 
 use pogo::{
-    AllBackends, Backend, BackendError, Backends, SpecError, StartChildError, StartError, Stopped,
+    StartError, Stopped,
+    backend::{AllBackends, Backend, Backends},
+    error::{BackendError, SpecError, StartChildError},
 };
 use tokio::{
     sync::{mpsc, watch},

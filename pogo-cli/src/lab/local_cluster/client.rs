@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::LazyLock};
 
 use hyper::Method;
-use pogo::{ChildSpec, MemberView, http::Token};
+use pogo::{ChildSpec, cluster::MemberView, http::Token};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{

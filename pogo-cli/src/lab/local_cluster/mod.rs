@@ -22,7 +22,7 @@ use std::{
 };
 
 use futures_util::future::{join_all, try_join_all};
-use pogo::{MemberStatus, Role, StartError, Supervisor};
+use pogo::{StartError, Supervisor, backend::membership::Role, cluster::MemberStatus};
 use tempfile::TempDir;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use pogo::time::Timestamp;
+use pogo::backend::time::Timestamp;
 use pogo_sim::{
     plan::{Mode, Plan},
     runner::{Case, FILE, Failure},

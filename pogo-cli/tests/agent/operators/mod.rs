@@ -254,7 +254,7 @@ impl Operator {
             Action::Save => {
                 self.saved = Some(running.before.clone());
                 let file = fs::read(self.dir.path().join("backup")).unwrap();
-                pogo::ClusterSnapshot::from_bytes(&file).is_ok()
+                pogo::snapshot::ClusterSnapshot::from_bytes(&file).is_ok()
             }
             Action::Restore => {
                 let saved = self.saved.clone().unwrap_or_default();

@@ -8,10 +8,12 @@ use std::{
 
 use async_trait::async_trait;
 use pogo::{
-    Membership, MembershipError,
-    id::{ClusterName, MemberName, Scope},
+    backend::{
+        id::{ClusterName, MemberName, Scope},
+        membership::{Capabilities, Join, Membership, MissingSetting, Session},
+    },
+    error::MembershipError,
     libp2p::{Form, Libp2pConfig, Libp2pMembership},
-    membership::{Capabilities, Join, MissingSetting, Session},
 };
 use pogo_conformance::{Cluster, Harness, HarnessError, Means, Need, Process, run};
 use tokio::{runtime::Builder, task::spawn_blocking};

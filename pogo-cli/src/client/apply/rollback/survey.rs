@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pogo::{ChildId, ChildInfo, ChildSpec, Ending, Restart, Status};
+use pogo::{ChildId, ChildInfo, ChildSpec, Restart, Status, monitor::Ending};
 
 use crate::client::{
     apply::record::{Change, Changes},

@@ -9,7 +9,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo::{Builder, ChildId, RestoreOptions, SnapshotFile, Supervisor, entity::Context};
+use pogo::{
+    Builder, ChildId, Supervisor,
+    entity::Context,
+    snapshot::{RestoreOptions, SnapshotFile},
+};
 use pogo_core::runtime::internal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

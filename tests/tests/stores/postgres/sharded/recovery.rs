@@ -7,7 +7,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo::{RestoreOptions, SnapshotFile, Supervisor, entity::Entity};
+use pogo::{
+    Supervisor,
+    entity::Entity,
+    snapshot::{RestoreOptions, SnapshotFile},
+};
 use pogo_membership_postgres::{Epoch, PostgresConfig};
 use pogo_test_support::by_tier;
 
@@ -97,7 +101,10 @@ async fn asynchronous_failover_is_reported_until_it_is_acknowledged() {
     assert!(!await_report(&member).await);
     assert_eq!(add_to_cards(&member, 0).await, expected / 2);
 
-    assert_eq!(member.accept_loss().await.unwrap(), [Card::KIND.parse::<pogo::Kind>().unwrap()]);
+    assert_eq!(
+        member.accept_loss().await.unwrap(),
+        [Card::KIND.parse::<pogo::child::Kind>().unwrap()]
+    );
     assert_nothing_is_reported(&member).await;
     member.shutdown().await;
 }
