@@ -3,6 +3,7 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
+    sync::Arc,
     time::Duration,
 };
 
@@ -10,6 +11,7 @@ use pogo::{
     Builder, Child, ChildContext, ChildSpec, Exit, Status, Supervisor,
     entity::{Context, Entity, Handlers, Reply},
     http::Server,
+    memory::MemoryBackend,
 };
 use pogo_core::runtime::internal;
 use serde::{Deserialize, Serialize};
@@ -259,4 +261,21 @@ fn command_from_the_status_retires_a_removed_job_whatever_its_name() {
         .unwrap();
     assert!(output.status.success(), "{advice}: {output:?}");
     assert!(!new.expect(0, &["status"]).contains("retire"));
+}
+
+#[test]
+fn lookup_and_explain_do_not_take_an_outage_for_a_missing_child() {
+    let store = Arc::new(MemoryBackend::isolated());
+    let faults = store.faults(&"pogo".parse().unwrap(), &"outage".parse().unwrap());
+    let service = Service::start(Supervisor::builder("outage").name("a").membership(store));
+    for command in ["lookup", "explain"] {
+        let (code, output) = service.run(&[command, "x"]);
+        assert!(code != 0 && output.contains("not found"), "{command}: {output}");
+    }
+
+    faults.set_member_outage(&"a".parse().unwrap(), true);
+    for command in ["lookup", "explain"] {
+        let (code, output) = service.run(&[command, "x"]);
+        assert!(code != 0 && output.contains("not present on this member"), "{command}: {output}");
+    }
 }
