@@ -324,28 +324,28 @@ pub enum AppStatusError {
 }
 
 impl AppStatus {
-    /// Serializes `finding` as canonical JSON.
+    /// Serializes `app_status` as canonical JSON.
     ///
     /// # Errors
     /// Returns [`AppStatusError`] if it exceeds a limit or cannot be serialized.
-    pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, AppStatusError> {
-        let value = serde_json::to_value(finding)
+    pub fn new<F: Serialize + ?Sized>(app_status: &F) -> Result<Self, AppStatusError> {
+        let value = serde_json::to_value(app_status)
             .map_err(|error| AppStatusError::NotJson { reason: error.to_string() })?;
-        let finding = Self::of(&value)?;
+        let app_status = Self::of(&value)?;
 
         let max = limits::FINDING_DEPTH;
-        if let Some(depth) = excessive_depth(&finding.0, max) {
+        if let Some(depth) = excessive_depth(&app_status.0, max) {
             return Err(AppStatusError::TooDeep { depth, max });
         }
 
         // Other members would fail to decode the whole report and assume that the child is not
         // running.
-        if may_be_misread(&finding.0) && finding.decode::<Value>().ok() != Some(value) {
+        if may_be_misread(&app_status.0) && app_status.decode::<Value>().ok() != Some(value) {
             let reason = "it has a key that serde_json reserves".to_owned();
             return Err(AppStatusError::NotJson { reason });
         }
 
-        Ok(finding)
+        Ok(app_status)
     }
 
     /// Checks the size but not the depth, so that a received report is never rejected for depth

@@ -38,17 +38,18 @@ struct LastRun {
 }
 
 /// Summarizes a child's application-defined status in one line.
-pub fn finding(finding: &AppStatus) -> String {
-    built_in(finding).unwrap_or_else(|| shorten(&fields(&finding.decode().unwrap_or_default())))
+pub fn app_status(app_status: &AppStatus) -> String {
+    built_in(app_status)
+        .unwrap_or_else(|| shorten(&fields(&app_status.decode().unwrap_or_default())))
 }
 
 /// Summarizes the status of a monitor or schedule.
-fn built_in(finding: &AppStatus) -> Option<String> {
+fn built_in(app_status: &AppStatus) -> Option<String> {
     // Decode only objects: serde would also accept an array as positional struct fields.
-    if !finding.as_json().starts_with('{') {
+    if !app_status.as_json().starts_with('{') {
         return None;
     }
-    if let Ok(service) = finding.decode::<ServiceStatus>() {
+    if let Ok(service) = app_status.decode::<ServiceStatus>() {
         let latency = service.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
         let since = service.since.map(|it| format!(" since {it}")).unwrap_or_default();
         let error = service.last_error.map(|it| format!(": {it}")).unwrap_or_default();
@@ -58,7 +59,7 @@ fn built_in(finding: &AppStatus) -> Option<String> {
             format!("DOWN{since}{error}")
         });
     }
-    if let Ok(ScheduleStatus { next: Some(next), last }) = finding.decode::<ScheduleStatus>() {
+    if let Ok(ScheduleStatus { next: Some(next), last }) = app_status.decode::<ScheduleStatus>() {
         let last = last.map(|it| format!(", last: {}", it.outcome)).unwrap_or_default();
         return Some(format!("next {next}{last}"));
     }
@@ -96,7 +97,7 @@ pub fn note(child: &ChildInfo) -> String {
         | _ => String::new(),
     };
     let waits = child.waits_for.clone();
-    let found = child.finding.as_ref().map(finding);
+    let found = child.app_status.as_ref().map(app_status);
     if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
 }
 
@@ -143,9 +144,9 @@ mod tests {
             (json!({"next": "T", "last": {"outcome": "ok"}}), "next T, last: ok"),
             (json!(["else"]), "else"),
         ] {
-            assert_eq!(finding(&AppStatus::new(&published).unwrap()), expected);
+            assert_eq!(app_status(&AppStatus::new(&published).unwrap()), expected);
         }
-        assert!(finding(&AppStatus::new(&"x".repeat(500)).unwrap()).ends_with('…'));
+        assert!(app_status(&AppStatus::new(&"x".repeat(500)).unwrap()).ends_with('…'));
     }
 
     #[test]

@@ -317,10 +317,12 @@ pub fn unhealthy(child: &ChildInfo) -> Option<String> {
         let restarts = child.restarts;
         return Some(format!("it has failed {restarts} times and was restarted only recently"));
     }
-    let finding = child.finding.as_ref().filter(|_| child.status == Status::Running)?;
-    let status = || finding.decode::<Value>().ok();
+    let app_status = child.app_status.as_ref().filter(|_| child.status == Status::Running)?;
+    let status = || app_status.decode::<Value>().ok();
     match child.kind.as_str() {
-        "service_monitor" => (!status()?.get("up")?.as_bool()?).then(|| display::finding(finding)),
+        "service_monitor" => {
+            (!status()?.get("up")?.as_bool()?).then(|| display::app_status(app_status))
+        }
         "command" => {
             // Schedules that report their own health also publish the field `schedule`.
             let status = status().filter(|it| it.get("schedule").is_none())?;
@@ -339,7 +341,7 @@ pub fn is_healthy(child: &ChildInfo) -> bool {
         && internal::is_able_to_work(
             &child.kind,
             child.unhealthy.as_deref(),
-            child.finding.as_ref(),
+            child.app_status.as_ref(),
         )
 }
 

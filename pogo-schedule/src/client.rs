@@ -199,7 +199,7 @@ async fn lookup<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<ChildInfo
 
 /// Returns whether the child publishes the status of a schedule.
 fn is_scheduled(child: &ChildInfo) -> bool {
-    let status = child.finding.as_ref().and_then(|status| status.decode::<Value>().ok());
+    let status = child.app_status.as_ref().and_then(|status| status.decode::<Value>().ok());
     status.is_some_and(|status| status.get("next").is_some() && status.get("schedule").is_some())
 }
 

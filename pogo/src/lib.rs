@@ -168,7 +168,7 @@ pub use pogo_schedule as schedule;
 ///
 ///     let mut child = member.watch(&id).await?;
 ///     while child.changed().await {
-///         if child.latest().is_some_and(|it| it.finding.is_some()) {
+///         if child.latest().is_some_and(|it| it.app_status.is_some()) {
 ///             break;
 ///         }
 ///     }

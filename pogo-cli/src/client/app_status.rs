@@ -27,9 +27,9 @@ struct LastRun {
 impl ScheduleStatus {
     /// Decodes a schedule status. Requires `next` or `running_since`, because other children may
     /// publish arbitrary JSON.
-    fn of(finding: &AppStatus) -> Option<Self> {
+    fn of(app_status: &AppStatus) -> Option<Self> {
         let is_schedule = |status: &Self| status.next.is_some() || status.running_since.is_some();
-        finding.decode().ok().filter(is_schedule)
+        app_status.decode().ok().filter(is_schedule)
     }
 
     fn summary(&self, now: SystemTime) -> String {
@@ -65,16 +65,16 @@ fn until(now: SystemTime, time: &str) -> Option<String> {
 }
 
 /// Returns a one-line summary for the status column.
-pub(super) fn summary(finding: &AppStatus) -> String {
-    ScheduleStatus::of(finding).map_or_else(
-        || printable(&pogo_http::display::finding(finding)),
+pub(super) fn summary(app_status: &AppStatus) -> String {
+    ScheduleStatus::of(app_status).map_or_else(
+        || printable(&pogo_http::display::app_status(app_status)),
         |schedule| schedule.summary(SystemTime::now()),
     )
 }
 
 /// Returns a detailed description to print below the table.
-pub(super) fn details(finding: &AppStatus) -> String {
-    let text = match finding.decode::<ServiceStatus>() {
+pub(super) fn details(app_status: &AppStatus) -> String {
+    let text = match app_status.decode::<ServiceStatus>() {
         Ok(service) => {
             let state = if service.up { "up" } else { "down" };
             let error = service.last_error.map(|error| format!(", last error: {error}"));
@@ -82,8 +82,8 @@ pub(super) fn details(finding: &AppStatus) -> String {
             let ServiceStatus { since, latency_ms, .. } = service;
             printable(&format!("the service is {state} since {since}, {latency_ms} ms{error}"))
         }
-        Err(_) => ScheduleStatus::of(finding).map_or_else(
-            || custom(&finding.decode().unwrap_or_default()),
+        Err(_) => ScheduleStatus::of(app_status).map_or_else(
+            || custom(&app_status.decode().unwrap_or_default()),
             |schedule| schedule.details(SystemTime::now()),
         ),
     };

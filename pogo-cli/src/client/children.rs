@@ -99,8 +99,8 @@ pub(super) async fn lookup(client: &Client, id: &str) -> Result<Answered, Client
     };
 
     client.show(&child, |child| {
-        let finding = child.finding.as_ref().map(app_status::details).unwrap_or_default();
-        table(display::CHILD, &[display::child(child)]) + &finding
+        let app_status = child.app_status.as_ref().map(app_status::details).unwrap_or_default();
+        table(display::CHILD, &[display::child(child)]) + &app_status
     })?;
     Ok(Answered::Done)
 }

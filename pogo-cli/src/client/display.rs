@@ -103,10 +103,10 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
         printable_name(child.id.as_str()),
         child.kind.to_string(),
         child.member.as_ref().map(ToString::to_string).unwrap_or_default(),
-        match (unhealthy(child), &child.finding, waits_for) {
+        match (unhealthy(child), &child.app_status, waits_for) {
             (Some(reason), ..) => format!("{UNHEALTHY}: {reason}"),
-            (None, Some(finding), _) => {
-                format!("{} ({})", status(child), app_status::summary(finding))
+            (None, Some(app_status), _) => {
+                format!("{} ({})", status(child), app_status::summary(app_status))
             }
             (None, None, Some(reason)) => {
                 format!("{} ({})", status(child), printable(reason))

@@ -79,8 +79,8 @@ async fn explain(client: &Client, id: &str, deadline: Instant) -> Result<Explain
 
 fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     let mut text = table(display::CHILD, &[display::child(&explanation.child)]);
-    if let Some(finding) = &explanation.child.finding {
-        text.push_str(&app_status::details(finding));
+    if let Some(app_status) = &explanation.child.app_status {
+        text.push_str(&app_status::details(app_status));
     }
 
     let mut section = |head: &str, lines: Vec<String>| {

@@ -23,6 +23,6 @@ pub(super) const fn is_suspended(child: &ChildInfo) -> bool {
 
 /// Returns whether the child's application-defined status has `field`.
 pub(super) fn reports(child: &ChildInfo, field: &str) -> bool {
-    let status = child.finding.as_ref().and_then(|finding| finding.decode::<Value>().ok());
+    let status = child.app_status.as_ref().and_then(|app_status| app_status.decode::<Value>().ok());
     status.is_some_and(|status| status.get(field).is_some_and(|value| !value.is_null()))
 }

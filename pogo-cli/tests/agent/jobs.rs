@@ -138,7 +138,7 @@ async fn stored_temporary_schedule_outlives_its_member() {
         let worker = join(name).kind(kind).start().await.unwrap();
         while !watch
             .latest()
-            .is_some_and(|it| it.member == name.parse().ok() && it.finding.is_some())
+            .is_some_and(|it| it.member == name.parse().ok() && it.app_status.is_some())
         {
             assert!(timeout(Duration::from_secs(60), watch.changed()).await.unwrap());
         }

@@ -258,7 +258,7 @@ impl Host {
         self.emit(Effect::Run(if let Outcome::Unknown(reason) = outcome {
             Output::CheckpointUnknown { child, run, number, reason: reason.to_owned() }
         } else {
-            Output::Kept { child, run, number, refusal }
+            Output::Checkpointed { child, run, number, refusal }
         }));
     }
 }

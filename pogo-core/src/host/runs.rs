@@ -35,11 +35,11 @@ impl Host {
     pub(super) fn on_run_input(&mut self, input: Input) {
         match input {
             Input::ChildReady { child, .. } => self.on_ready(&child),
-            Input::ChildKeeps { child, number, state, .. } => {
+            Input::ChildCheckpoints { child, number, state, .. } => {
                 self.on_checkpoint(&child, number, state, None);
             }
-            Input::ChildKeepsWithAlarm { child, number, state, change, .. }
-            | Input::ChildKeepsUnranked { child, number, state, change, .. } => {
+            Input::ChildCheckpointsWithAlarm { child, number, state, change, .. }
+            | Input::ChildCheckpointsUnranked { child, number, state, change, .. } => {
                 self.on_checkpoint(&child, number, state, Some(change));
             }
             Input::ChildConfirms { child, number, .. } => {

@@ -253,23 +253,23 @@ impl Node {
             Input::ChildReady { child, run, endpoint } => {
                 self.with_child(&child, |view| run::on_ready(view, run, endpoint));
             }
-            Input::ChildFound { child, run, finding } => {
-                self.with_child(&child, |view| run::on_app_status(view, run, finding));
+            Input::ChildSetsStatus { child, run, app_status } => {
+                self.with_child(&child, |view| run::on_app_status(view, run, app_status));
             }
             Input::ChildHealth { child, run, unhealthy } => {
                 self.with_child(&child, |view| run::on_health(view, run, unhealthy));
             }
-            Input::ChildKeeps { child, run, number, state } => {
+            Input::ChildCheckpoints { child, run, number, state } => {
                 self.with_child(&child, |view| {
                     state::on_checkpoint(view, run, number, state, None);
                 });
             }
-            Input::ChildKeepsWithAlarm { child, run, number, state, change } => {
+            Input::ChildCheckpointsWithAlarm { child, run, number, state, change } => {
                 self.with_child(&child, |view| {
                     state::on_checkpoint(view, run, number, state, Some(change));
                 });
             }
-            Input::ChildKeepsUnranked { child, run, number, state, change } => {
+            Input::ChildCheckpointsUnranked { child, run, number, state, change } => {
                 self.with_child(&child, |view| {
                     state::on_unranked_checkpoint(view, run, number, state, change);
                 });

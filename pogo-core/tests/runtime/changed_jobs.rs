@@ -44,7 +44,7 @@ async fn statuses(member: &Supervisor, count: usize) -> Vec<String> {
         let children = member.which_children(Listing::Global).await.unwrap();
         let found: Vec<_> = children
             .iter()
-            .filter_map(|it| Some(it.finding.as_ref()?.as_json().to_owned()))
+            .filter_map(|it| Some(it.app_status.as_ref()?.as_json().to_owned()))
             .collect();
         if found.len() == count { Ok(found) } else { Err(children) }
     })

@@ -109,8 +109,9 @@ async fn show(cx: ChildContext) -> Exit {
 async fn shows(member: &Supervisor, expected: &[(&str, &str)]) {
     eventually("the children show their status", || async {
         let children = member.which_children(Listing::Global).await.unwrap();
-        let shown =
-            children.iter().filter_map(|it| Some((it.id.as_str(), it.finding.as_ref()?.as_json())));
+        let shown = children
+            .iter()
+            .filter_map(|it| Some((it.id.as_str(), it.app_status.as_ref()?.as_json())));
         if shown.eq(expected.iter().copied()) { Ok(()) } else { Err(children) }
     })
     .await;

@@ -23,7 +23,7 @@ async fn runs(member: &Supervisor, expected: &[(&str, &str)]) {
     eventually("the listed tasks run", || async {
         let children = member.which_children(Listing::Global).await.unwrap();
         let shown = children.iter().map(|it| {
-            let arg = it.finding.as_ref().filter(|_| it.status == Status::Running);
+            let arg = it.app_status.as_ref().filter(|_| it.status == Status::Running);
             (it.id.as_str(), arg.map_or("", |it| it.as_json()))
         });
         if shown.eq(expected.iter().copied()) { Ok(()) } else { Err(children) }

@@ -50,7 +50,7 @@ impl World {
         self.handle(
             &process.host,
             "keeps",
-            Input::ChildKeeps { child: child.clone(), run, number, state },
+            Input::ChildCheckpoints { child: child.clone(), run, number, state },
         );
     }
 

@@ -115,7 +115,7 @@ impl Action {
             Self::Restart(child) => Request::Restart(child.clone()),
             Self::Pause(child) => Request::Pause(child.clone()),
             Self::Resume(child) => Request::Resume(child.clone()),
-            Self::Wake(child) => Request::Activate { id: child.clone(), spec: None },
+            Self::Wake(child) => Request::Wake { id: child.clone(), spec: None },
             Self::Listed(..) => return None,
             Self::Cordon(member) => Request::Cordon(member.clone()),
             Self::Uncordon(member) => Request::Uncordon(member.clone()),
@@ -484,8 +484,8 @@ fn verdicts(reply: &Reply, changes: usize) -> Vec<Verdict> {
         }
         // The changes of a list follow this reply.
         Reply::Member(Ok(())) => vec![Verdict::Unknown; changes],
-        Reply::Restarted(Ok(false)) => vec![Verdict::Refused],
-        Reply::Restarted(Err(error)) | Reply::Member(Err(error)) => vec![refusal(error)],
+        Reply::Exists(Ok(false)) => vec![Verdict::Refused],
+        Reply::Exists(Err(error)) | Reply::Member(Err(error)) => vec![refusal(error)],
         _ => vec![Verdict::Accepted; changes],
     }
 }

@@ -360,7 +360,7 @@ impl World {
             }
             Output::ShortenStop { child, run, grace } => self.shorten_stop(name, child, run, grace),
             Output::Absorb { child, run, state } => self.absorb(name, child, run, &state),
-            Output::Kept { child, run, number, refusal: None } => {
+            Output::Checkpointed { child, run, number, refusal: None } => {
                 self.kept(name, child, run, number);
             }
             Output::BusyGranted { run, .. } => self.grant_busy(name, run),

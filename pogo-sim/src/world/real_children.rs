@@ -223,8 +223,8 @@ impl World {
             }
             Input::ChildSetsAlarm { .. } => "sets alarm",
             Input::ChildHandledAlarm { .. } => "handled alarm",
-            Input::ChildFound { .. } => "status",
-            Input::ChildKeeps { .. } => "keeps",
+            Input::ChildSetsStatus { .. } => "status",
+            Input::ChildCheckpoints { .. } => "keeps",
             Input::ChildConfirms { .. } => "confirms",
             Input::ChildUsesState { .. } => "uses state",
             Input::ChildBusy { .. } => "busy",

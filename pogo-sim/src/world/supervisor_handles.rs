@@ -221,7 +221,7 @@ impl World {
         };
         match request {
             Request::Start { specs, mode, .. } => specs.iter().map(|it| start(it, *mode)).collect(),
-            Request::Activate { id, spec: Some(spec) } if !self.knows_as_live(host, id) => {
+            Request::Wake { id, spec: Some(spec) } if !self.knows_as_live(host, id) => {
                 vec![start(spec, StartMode::OnDemand)]
             }
             Request::Terminate(id) => vec![Action::Terminate(id.clone())],

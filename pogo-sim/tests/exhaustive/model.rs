@@ -325,7 +325,7 @@ impl Model {
                 Output::Rejoin | Output::Stopped => return Err(format!("{output:?}")),
                 Output::ProbeAll(_)
                 | Output::Absorb { .. }
-                | Output::Kept { .. }
+                | Output::Checkpointed { .. }
                 | Output::Reply(..)
                 | Output::Event(_)
                 | _ => {}

@@ -192,7 +192,7 @@ impl Service {
         let (poller, workers) = self.children();
         let running: Vec<_> = workers
             .iter()
-            .map(|it| (it.id.to_string(), it.finding.as_ref().unwrap().decode().unwrap()))
+            .map(|it| (it.id.to_string(), it.app_status.as_ref().unwrap().decode().unwrap()))
             .collect();
 
         let versions = self.database.lock().unwrap().versions.clone();

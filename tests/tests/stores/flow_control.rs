@@ -124,7 +124,7 @@ async fn jobs_due_together_restart_no_strict_child(store: Store) {
     }
     eventually("every job has published its schedule", JOBS_WITHIN, || async {
         let listed = members[0].which_children(Listing::Global).await.unwrap();
-        let waiting = listed.iter().filter(|it| it.finding.is_some()).count();
+        let waiting = listed.iter().filter(|it| it.app_status.is_some()).count();
         if waiting == count { Ok(()) } else { Err(waiting) }
     })
     .await;

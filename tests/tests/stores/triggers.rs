@@ -27,7 +27,7 @@ async fn job_is_triggered(store: Store) {
     let id: ChildId = "report".parse().unwrap();
     let spec = ChildSpec::of_kind(id.clone(), "job".parse().unwrap(), Args::new(&()).unwrap());
     client.start_child(spec).await.unwrap();
-    shows(&client, &id, "the job has published its schedule", |child| child.finding.is_some())
+    shows(&client, &id, "the job has published its schedule", |child| child.app_status.is_some())
         .await;
     let mut triggered = schedule::trigger(&client, &id).await.unwrap();
     let run = timeout(Duration::from_secs(60), triggered.wait()).await.unwrap().unwrap();

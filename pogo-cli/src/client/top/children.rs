@@ -207,7 +207,7 @@ impl Children {
         let height = usize::from(area.height.saturating_sub(3));
         *top = (*top).min(matches.len().saturating_sub(height));
         let visible = matches.iter().skip(*top).take(height);
-        let has_app_status = visible.clone().any(|entry| entry.info.finding.is_some());
+        let has_app_status = visible.clone().any(|entry| entry.info.app_status.is_some());
 
         let rows = visible.map(|Entry { info, sharded, .. }| match sharded {
             Some(columns) => cells(columns),

@@ -48,13 +48,13 @@ pub enum Input {
         endpoint: Option<String>,
     },
     /// A run published an application-defined status.
-    ChildFound {
+    ChildSetsStatus {
         /// The child's id.
         child: ChildId,
         /// The id of the run.
         run: RunId,
         /// The status, which replaces the previous one.
-        finding: AppStatus,
+        app_status: AppStatus,
     },
     /// A run reported its health.
     ChildHealth {
@@ -65,8 +65,8 @@ pub enum Input {
         /// The reason why the run is unhealthy, or `None` if it is healthy.
         unhealthy: Option<String>,
     },
-    /// A run wrote a checkpoint. The node responds with [`Output::Kept`](crate::node::Output::Kept).
-    ChildKeeps {
+    /// A run wrote a checkpoint. The node responds with [`Output::Checkpointed`](crate::node::Output::Checkpointed).
+    ChildCheckpoints {
         /// The child's id.
         child: ChildId,
         /// The id of the run.
@@ -191,8 +191,8 @@ pub enum Input {
         /// The number of that output.
         number: u64,
     },
-    /// Like [`Input::ChildKeeps`], but the same write changes the alarm.
-    ChildKeepsWithAlarm {
+    /// Like [`Input::ChildCheckpoints`], but the same write changes the alarm.
+    ChildCheckpointsWithAlarm {
         /// The child's id.
         child: ChildId,
         /// The id of the run.
@@ -211,7 +211,7 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
-    /// A run asks whether its state is still the latest. The node responds as to [`Input::ChildKeeps`].
+    /// A run asks whether its state is still the latest. The node responds as to [`Input::ChildCheckpoints`].
     ChildConfirms {
         /// The child's id.
         child: ChildId,
@@ -220,9 +220,9 @@ pub enum Input {
         /// The request's number, from the sequence of the run's checkpoints.
         number: u64,
     },
-    /// Like [`Input::ChildKeepsWithAlarm`], but no client has caused the change. In available mode, it therefore does
+    /// Like [`Input::ChildCheckpointsWithAlarm`], but no client has caused the change. In available mode, it therefore does
     /// not count when two histories are ranked.
-    ChildKeepsUnranked {
+    ChildCheckpointsUnranked {
         /// The child's id.
         child: ChildId,
         /// The id of the run.

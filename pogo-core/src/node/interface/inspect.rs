@@ -49,9 +49,9 @@ pub struct ChildInfo {
     /// The spec's labels, for display and filtering.
     pub labels: Labels,
     /// The application-defined status, such as whether a monitored service is up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(alias = "app_status")]
-    pub finding: Option<AppStatus>,
+    #[serde(rename = "finding", default, skip_serializing_if = "Option::is_none")]
+    #[doc(alias = "finding")]
+    pub app_status: Option<AppStatus>,
     /// Why the child is unhealthy: its run says so, its alarm is overdue, or it is idle and its checkpoint is lost or
     /// cannot be decoded.
     #[serde(default, skip_serializing_if = "Option::is_none")]

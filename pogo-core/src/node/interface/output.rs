@@ -57,7 +57,7 @@ pub enum Output {
         state: Bytes,
     },
     /// Acknowledge or reject a run's checkpoint.
-    Kept {
+    Checkpointed {
         /// The child's id.
         child: ChildId,
         /// The id of the run.

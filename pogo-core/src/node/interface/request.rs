@@ -28,15 +28,15 @@ pub enum Request {
     /// Terminates each child independently. The reply is [`Reply::TerminatedMany`].
     TerminateMany(Vec<ChildId>),
     /// Restarts a child on its current member and ends any quarantine. The reply is
-    /// [`Reply::Restarted`].
+    /// [`Reply::Exists`].
     Restart(ChildId),
-    /// Stops a child and keeps its spec and state. The reply is [`Reply::Restarted`].
+    /// Stops a child and keeps its spec and state. The reply is [`Reply::Exists`].
     Pause(ChildId),
-    /// Starts a paused or idle child. The reply is [`Reply::Restarted`].
+    /// Starts a paused or idle child. The reply is [`Reply::Exists`].
     Resume(ChildId),
     /// Wakes an idle child for a call. Does nothing if this member is already changing the child.
-    /// The reply is [`Reply::Started`] if the child had to be created, and [`Reply::Restarted`] otherwise.
-    Activate {
+    /// The reply is [`Reply::Started`] if the child had to be created, and [`Reply::Exists`] otherwise.
+    Wake {
         /// The child's id.
         id: ChildId,
         /// The spec with which to create the child if it does not exist.
@@ -60,13 +60,13 @@ pub enum Request {
         deadline: Duration,
     },
     /// Pauses a child for the replacement with this number, unless it is paused. The pause expires. The reply is
-    /// [`Reply::Restarted`].
+    /// [`Reply::Exists`].
     Hold(ChildId, NonZeroU32),
-    /// Resumes a child if the replacement with this number has paused it. The reply is [`Reply::Restarted`].
+    /// Resumes a child if the replacement with this number has paused it. The reply is [`Reply::Exists`].
     Release(ChildId, NonZeroU32),
     /// Asks the peers that run this kind to echo a barrier. The reply is [`Reply::Member`], and does not wait for them.
     Barrier(crate::id::Kind),
-    /// Restarts a singleton or entity in this mode, with its current spec. The reply is [`Reply::Restarted`].
+    /// Restarts a singleton or entity in this mode, with its current spec. The reply is [`Reply::Exists`].
     SwitchMode(ChildId, crate::spec::Exclusivity),
 }
 
@@ -97,8 +97,8 @@ pub enum Reply {
     Terminated(Result<Terminated, RequestError>),
     /// The results of `TerminateMany`, in order.
     TerminatedMany(Vec<Result<Terminated, RequestError>>),
-    /// The result of `Restart`, `Pause`, `Resume` or `Activate`: whether the child exists.
-    Restarted(Result<bool, RequestError>),
+    /// The result of `Restart`, `Pause`, `Resume` or `Wake`: whether the child exists.
+    Exists(Result<bool, RequestError>),
     /// The result of a cordon, an uncordon, a forget or another member's drain.
     Member(Result<(), RequestError>),
     /// The result of draining the local member.

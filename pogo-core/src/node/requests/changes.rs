@@ -237,7 +237,7 @@ impl Node {
                 Next::Write(Some(Arc::new(ChildSpec { resolution, ..ChildSpec::clone(spec) })))
             }
             (Change::Restart, None) | (Change::SwitchMode(_), _) => {
-                Next::Finish(Reply::Restarted(Ok(false)))
+                Next::Finish(Reply::Exists(Ok(false)))
             }
         }
     }
@@ -429,7 +429,7 @@ impl Node {
             }
             Change::Terminate | Change::Prune(_) => Reply::Terminated(Ok(Terminated::Accepted)),
             Change::Restart | Change::Transition(_) | Change::SwitchMode(_) => {
-                Reply::Restarted(Ok(true))
+                Reply::Exists(Ok(true))
             }
         };
 
@@ -525,7 +525,7 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
         (
             Change::Transition(Transition::Pause | Transition::Resume | Transition::Hold(_)),
-            Reply::Restarted(Ok(true)),
+            Reply::Exists(Ok(true)),
         ) => true,
         (
             Change::Start { .. }

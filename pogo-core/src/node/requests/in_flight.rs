@@ -134,9 +134,7 @@ impl Change {
                 Reply::Started(vec![Err(error.into())])
             }
             Self::Terminate | Self::Prune(_) => Reply::Terminated(Err(error)),
-            Self::Restart | Self::SwitchMode(_) | Self::Transition(_) => {
-                Reply::Restarted(Err(error))
-            }
+            Self::Restart | Self::SwitchMode(_) | Self::Transition(_) => Reply::Exists(Err(error)),
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_request(&mut self, request: RequestId, body: Request) {
         if self.is_leaving()
-            && !(matches!(body, Request::Activate { .. }) && self.wakes_while_leaving())
+            && !(matches!(body, Request::Wake { .. }) && self.wakes_while_leaving())
         {
             return self.refuse(request, body);
         }
@@ -55,7 +55,7 @@ impl Node {
                 self.emit(Output::Reply(request, Reply::Member(Ok(()))));
             }
             Request::SwitchMode(id, mode) => self.open_one(request, id, Change::SwitchMode(mode)),
-            Request::Activate { id, spec } => self.on_wake(request, id, spec),
+            Request::Wake { id, spec } => self.on_wake(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),
@@ -78,7 +78,7 @@ impl Node {
             | Request::Hold(..)
             | Request::Release(..)
             | Request::SwitchMode(..)
-            | Request::Activate { .. } => Reply::Restarted(Err(stopping())),
+            | Request::Wake { .. } => Reply::Exists(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);
             }

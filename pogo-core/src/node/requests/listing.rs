@@ -424,7 +424,7 @@ impl Node {
                 .zip(child.live_spec())
                 .is_some_and(|(it, (_, version))| it.version < version),
             labels: spec.labels.clone(),
-            finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
+            app_status: report.and_then(|it| it.more.as_ref()?.app_status.clone()),
             unhealthy: report
                 .and_then(|it| it.more.as_ref()?.unhealthy.clone())
                 .or_else(|| child.state_problem())

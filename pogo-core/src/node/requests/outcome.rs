@@ -79,10 +79,10 @@ impl Node {
 fn refusal_in(reply: &Reply) -> Option<String> {
     match reply {
         Reply::Started(results) => results.first()?.as_ref().err().map(ToString::to_string),
-        Reply::Terminated(Err(error)) | Reply::Restarted(Err(error)) => Some(error.to_string()),
-        Reply::Restarted(Ok(false)) => Some("the child no longer exists".to_owned()),
+        Reply::Terminated(Err(error)) | Reply::Exists(Err(error)) => Some(error.to_string()),
+        Reply::Exists(Ok(false)) => Some("the child no longer exists".to_owned()),
         Reply::Terminated(Ok(_))
-        | Reply::Restarted(Ok(true))
+        | Reply::Exists(Ok(true))
         | Reply::TerminatedMany(_)
         | Reply::Member(_)
         | Reply::Drained(_)

@@ -225,7 +225,7 @@ fn started(reply: Reply) -> Vec<Result<Started, StartChildError>> {
         Reply::Started(results) => results,
         Reply::Terminated(_)
         | Reply::TerminatedMany(_)
-        | Reply::Restarted(_)
+        | Reply::Exists(_)
         | Reply::Member(_)
         | Reply::Drained(_)
         | Reply::DrainReport(_) => Vec::new(),

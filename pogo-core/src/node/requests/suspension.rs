@@ -34,7 +34,7 @@ impl Node {
             self.children.get(&id).and_then(|child| child.present(&self.members)).is_some();
         if self.first_change(&id).is_some() {
             // Concurrent callers share one write. Each asks again if the child's status stays the same.
-            self.emit(Output::Reply(request, Reply::Restarted(Ok(exists))));
+            self.emit(Output::Reply(request, Reply::Exists(Ok(exists))));
         } else if let Some(spec) = spec.filter(|_| !exists) {
             let mut spec = self.config.with_default_mode(Arc::unwrap_or_clone(spec));
             if spec.exclusivity.is_none() && entities::implied_mode(self, &spec).is_some() {
@@ -54,7 +54,7 @@ impl Node {
         transition: Transition,
         present: Option<&Arc<ChildSpec>>,
     ) -> Next {
-        let finish = |result| Next::Finish(Reply::Restarted(result));
+        let finish = |result| Next::Finish(Reply::Exists(result));
         let current = self.children.get(&open.id.child).map(Child::activation);
         let current = current.unwrap_or_default();
         // After a store has lost data, a member may still write back the opposite request (R15).

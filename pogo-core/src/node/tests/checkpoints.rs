@@ -204,6 +204,6 @@ fn checkpoint_of_a_running_child_emits_no_event() {
     solo.running("x");
     solo.events.clear();
     let run = solo.run_of("x");
-    solo.input(Input::ChildKeeps { child: id("x"), run, number: 1, state: "1".into() });
+    solo.input(Input::ChildCheckpoints { child: id("x"), run, number: 1, state: "1".into() });
     assert_eq!((solo.checkpoint_results, solo.events), (vec![(1, None)], vec![]));
 }

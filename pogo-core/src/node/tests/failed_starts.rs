@@ -3,7 +3,7 @@
 use super::*;
 
 fn call(solo: &mut TestNode) {
-    solo.request(Request::Activate { id: id("x"), spec: Some(Arc::new(spec("x"))) });
+    solo.request(Request::Wake { id: id("x"), spec: Some(Arc::new(spec("x"))) });
 }
 
 #[test]

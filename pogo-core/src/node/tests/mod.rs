@@ -299,7 +299,7 @@ impl TestNode {
                     self.shutdown = Some(shutdown);
                 }
                 Output::ShortenStop { grace, .. } => self.shutdown = Some(Shutdown::Grace(grace)),
-                Output::Kept { number, refusal, .. } => {
+                Output::Checkpointed { number, refusal, .. } => {
                     self.checkpoint_results.push((number, refusal));
                 }
                 Output::CheckpointUnknown { number, .. } => self.unknown.push(number),
@@ -462,7 +462,7 @@ impl TestNode {
     fn keeps(&mut self, child: &str, number: u64, state: &'static [u8]) {
         let run = self.run_of(child);
         let state = bytes::Bytes::from_static(state);
-        self.input(Input::ChildKeeps { child: id(child), run, number, state });
+        self.input(Input::ChildCheckpoints { child: id(child), run, number, state });
     }
 
     /// Drains this member.

@@ -51,7 +51,7 @@ fn may_have_applied(solo: &mut TestNode) -> bool {
     solo.advance(Duration::from_secs(30));
     let error = match &solo.replies[..] {
         [(_, Reply::Started(results))] => results[0].clone().unwrap_err(),
-        [(_, Reply::Terminated(Err(it)) | Reply::Restarted(Err(it)) | Reply::Member(Err(it)))] => {
+        [(_, Reply::Terminated(Err(it)) | Reply::Exists(Err(it)) | Reply::Member(Err(it)))] => {
             it.clone().into()
         }
         other => panic!("{other:?}"),

@@ -208,7 +208,8 @@ fn checkpoints_in_flight_are_bounded_and_reported_when_stuck() {
     for child in &children {
         let run = solo.run_of(child);
         let state = bytes::Bytes::from_static(&STATE);
-        solo.node.handle(solo.now, Input::ChildKeeps { child: id(child), run, number: 1, state });
+        solo.node
+            .handle(solo.now, Input::ChildCheckpoints { child: id(child), run, number: 1, state });
         while let Some(output) = solo.node.poll_output() {
             if let Output::Membership(_, MembershipRequest::Put(puts)) = output {
                 sent += puts.len();

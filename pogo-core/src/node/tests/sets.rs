@@ -293,10 +293,10 @@ fn stop_removes_a_failed_or_declared_job() {
 fn list_without_a_set_spares_sets_and_on_demand_children_and_leaves_no_records() {
     let mut solo = replica(0);
     apply(&mut solo, 1, Some(&spec("x")));
-    solo.request(Request::Activate { id: id("called"), spec: Some(spec("called").into()) });
+    solo.request(Request::Wake { id: id("called"), spec: Some(spec("called").into()) });
     solo.input(Input::ChildSuspends { child: id("called"), run: solo.run_of("called") });
     solo.leaves("called", b"1");
-    solo.request(Request::Activate { id: id("called"), spec: None });
+    solo.request(Request::Wake { id: id("called"), spec: None });
     let before = solo.store.clone();
     solo.running("plain");
     solo.keeps("plain", 1, b"7");

@@ -71,7 +71,7 @@ fn state_of_an_idle_child_is_read_only_to_wake_it() {
     go_idle(&mut author, b"1");
     read_snapshot(&mut solo, &author.store, false);
     assert_eq!((solo.status("x"), state_reads(&solo)), (Some(Status::Idle), 0));
-    solo.request(Request::Activate { id: id("x"), spec: None });
+    solo.request(Request::Wake { id: id("x"), spec: None });
     assert_eq!((inherited(&solo), state_reads(&solo)), (vec![Some(&b"1"[..])], 1));
 }
 
@@ -169,7 +169,7 @@ fn holder_of_idle_children() -> TestNode {
 #[test]
 fn idle_state_beyond_the_budget_is_read_from_the_store() {
     let mut solo = holder_of_idle_children();
-    solo.request(Request::Activate { id: id("x"), spec: None });
+    solo.request(Request::Wake { id: id("x"), spec: None });
     assert_eq!(inherited(&solo).pop(), Some(Some(&LARGE[..])));
 }
 

@@ -16,7 +16,7 @@ fn go_idle(solo: &mut TestNode, state: &'static [u8]) {
 }
 
 fn wake(solo: &mut TestNode) {
-    solo.request(Request::Activate { id: id("x"), spec: None });
+    solo.request(Request::Wake { id: id("x"), spec: None });
 }
 
 fn replace() -> Request {
@@ -89,7 +89,7 @@ fn unchanged_state_is_written_if_a_checkpoint_in_flight_would_replace_it() {
     let run = solo.run_of("x");
     let before = solo.store[&Key::new(STATE)].clone();
     solo.answers_put = false;
-    solo.input(Input::ChildKeeps { child: id("x"), run, number: 1, state: "2".into() });
+    solo.input(Input::ChildCheckpoints { child: id("x"), run, number: 1, state: "2".into() });
     solo.answers_put = true;
     go_idle(&mut solo, b"1");
     assert!(solo.store[&Key::new(STATE)].supersedes(&before));
@@ -125,7 +125,7 @@ fn creations_that_wait_for_a_store_share_one_request() {
     solo.answers_put = false;
     solo.store_requests = 0;
     for child in (0..100).map(|number| format!("c{number}")) {
-        solo.request(Request::Activate { id: id(&child), spec: Some(spec(&child).into()) });
+        solo.request(Request::Wake { id: id(&child), spec: Some(spec(&child).into()) });
     }
     let sent = solo.store_requests;
     assert!(sent <= 4, "{sent}");
@@ -261,7 +261,7 @@ fn only_resume_starts_a_paused_child() {
     solo.request(Request::Pause(id("x")));
     assert_eq!(solo.stopped[0].2, StopReason::Paused);
     solo.leaves("x", b"1");
-    let on_demand = Request::Activate { id: id("x"), spec: Some(spec("x").into()) };
+    let on_demand = Request::Wake { id: id("x"), spec: Some(spec("x").into()) };
     for request in [on_demand, Request::Restart(id("x")), replace()] {
         solo.request(request);
         assert_eq!(solo.status("x"), Some(Status::Paused));
@@ -276,7 +276,7 @@ fn temporary_child_refuses_a_pause() {
     solo.start(spec("job").restart(Restart::Temporary)).unwrap();
 
     solo.request(Request::Pause(id("job")));
-    let Some((_, Reply::Restarted(Err(error)))) = solo.replies.pop() else { panic!("accepted") };
+    let Some((_, Reply::Exists(Err(error)))) = solo.replies.pop() else { panic!("accepted") };
     assert!(error.to_string().contains("let it finish"), "{error}");
 }
 

@@ -104,7 +104,7 @@ fn after_crash() -> (TestNode, Vec<ChildId>) {
 
 fn wake(solo: &mut TestNode, children: &[ChildId]) {
     for child in children {
-        solo.request(Request::Activate { id: child.clone(), spec: None });
+        solo.request(Request::Wake { id: child.clone(), spec: None });
     }
 }
 

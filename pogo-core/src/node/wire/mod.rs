@@ -230,7 +230,8 @@ pub(super) struct Report {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct More {
     /// The application-defined status.
-    pub(super) finding: Option<AppStatus>,
+    #[serde(rename = "finding")]
+    pub(super) app_status: Option<AppStatus>,
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
@@ -446,9 +447,9 @@ mod tests {
             token: Option<FencingToken>,
             endpoint: Option<String>,
         }
-        let finding = AppStatus::new(&serde_json::json!({"up": true})).unwrap();
+        let app_status = AppStatus::new(&serde_json::json!({"up": true})).unwrap();
         let more =
-            More { finding: Some(finding), failure: Some("x".to_owned()), ..More::default() };
+            More { app_status: Some(app_status), failure: Some("x".to_owned()), ..More::default() };
         let version = Version::of(7, BootId::from_random(1), Some(b"x"));
         let report = Report {
             version,
@@ -479,7 +480,7 @@ mod tests {
             token: None,
             endpoint: None,
             more: Some(Box::new(More {
-                finding: Some(AppStatus::new(&1).unwrap()),
+                app_status: Some(AppStatus::new(&1).unwrap()),
                 unhealthy: unhealthy.map(str::to_owned),
                 ..More::default()
             })),
@@ -529,8 +530,8 @@ mod tests {
 
     #[test]
     fn finding_is_accepted_up_to_the_depth_limit() {
-        let finding = Some(AppStatus::new(&nested(limits::FINDING_DEPTH)).unwrap());
-        let more = More { finding, ..More::default() };
+        let app_status = Some(AppStatus::new(&nested(limits::FINDING_DEPTH)).unwrap());
+        let more = More { app_status, ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
         let refusal = AppStatusError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
         assert_eq!(AppStatus::new(&nested(101)), Err(refusal));
@@ -539,9 +540,9 @@ mod tests {
     #[test]
     fn finding_that_would_make_its_report_unreadable_is_refused() {
         const RESERVED: &str = "$serde_json::private::RawValue";
-        let finding = AppStatus::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
-        assert!(matches!(finding, Err(AppStatusError::NotJson { .. })), "{finding:?}");
-        let more = More { finding: Some(AppStatus::new(RESERVED).unwrap()), ..More::default() };
+        let app_status = AppStatus::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
+        assert!(matches!(app_status, Err(AppStatusError::NotJson { .. })), "{app_status:?}");
+        let more = More { app_status: Some(AppStatus::new(RESERVED).unwrap()), ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
     }
 

@@ -406,7 +406,7 @@ impl<S> ChildContext<S> {
 /// # Publish status and health
 impl<S> ChildContext<S> {
     /// Publishes an application-defined status, replacing the previous one. Every member shows it
-    /// as [`ChildInfo::finding`].
+    /// as [`ChildInfo::app_status`].
     ///
     /// The status is any JSON value within [`limits::FINDING_BYTES`] (1 KiB) and
     /// [`limits::FINDING_DEPTH`]. It is sent to all members, so publish changes rather than every
@@ -416,7 +416,7 @@ impl<S> ChildContext<S> {
     /// Returns [`AppStatusError`] if the value exceeds a limit or cannot be serialized. The previous
     /// status is unchanged.
     ///
-    /// [`ChildInfo::finding`]: crate::node::ChildInfo::finding
+    /// [`ChildInfo::app_status`]: crate::node::ChildInfo::app_status
     #[doc(alias("tell", "publish"))]
     pub fn set_status(&self, status: &impl Serialize) -> Result<(), AppStatusError> {
         self.run.found(AppStatus::new(status)?);

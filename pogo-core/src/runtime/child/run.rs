@@ -387,8 +387,8 @@ impl Run {
         self.notify(Notice::UsesState(self.start.run, usage));
     }
 
-    pub(super) fn found(&self, finding: AppStatus) {
-        self.notify(Notice::Status(self.start.run, finding));
+    pub(super) fn found(&self, app_status: AppStatus) {
+        self.notify(Notice::Status(self.start.run, app_status));
     }
 
     /// Logs a warning, once per run, if a state of `len` bytes is close to the limit.

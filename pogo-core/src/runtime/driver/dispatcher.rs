@@ -92,7 +92,7 @@ impl Dispatcher {
             Command::Client(request, reply) => return Some(self.submit(request, reply)),
             // The caller asks again.
             Command::WakeEntity(_, _, reply) if !inspect.knows_entity_modes() => {
-                drop(reply.send(Reply::Restarted(Ok(false))));
+                drop(reply.send(Reply::Exists(Ok(false))));
             }
             Command::WakeEntity(spec, entity, reply) => {
                 return Some(self.submit(activation(spec, entity, inspect), reply));
@@ -193,7 +193,7 @@ fn activation(mut spec: Arc<ChildSpec>, entity: EntityMode, node: Inspect<'_>) -
     if mode != spec.exclusivity && !node.is_singleton(spec.exclusivity) {
         Arc::make_mut(&mut spec).exclusivity = mode;
     }
-    Request::Activate { id: spec.id.clone(), spec: Some(spec) }
+    Request::Wake { id: spec.id.clone(), spec: Some(spec) }
 }
 
 /// Replies to the caller, and returns the node's input if the lists are acceptable.

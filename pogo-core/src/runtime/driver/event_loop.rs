@@ -291,7 +291,7 @@ impl Driver {
             command,
             Command::Connect(..)
                 | Command::WakeEntity(..)
-                | Command::Client(Request::Activate { .. }, _)
+                | Command::Client(Request::Wake { .. }, _)
         );
         if is_for_call {
             self.warn_if_calls_fail();

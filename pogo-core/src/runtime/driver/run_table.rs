@@ -278,7 +278,7 @@ impl RunTable {
                 self.stop(now, run, StopReason::OwnershipLost, Shutdown::Grace(grace));
             }
             Output::Absorb { run, state, .. } => self.absorb(run, state),
-            Output::Kept { run, number, refusal, .. } => {
+            Output::Checkpointed { run, number, refusal, .. } => {
                 self.checkpoint_answered(run, number, refusal);
             }
             Output::CheckpointUnknown { run, number, reason, .. } => {
@@ -488,20 +488,32 @@ impl RunTable {
             Notice::Ready(run, endpoint) => {
                 Input::ChildReady { child: child_of(run)?, run, endpoint }
             }
-            Notice::Status(run, finding) => {
-                Input::ChildFound { child: child_of(run)?, run, finding }
+            Notice::Status(run, app_status) => {
+                Input::ChildSetsStatus { child: child_of(run)?, run, app_status }
             }
             Notice::Health(run, unhealthy) => {
                 Input::ChildHealth { child: child_of(run)?, run, unhealthy }
             }
             Notice::Checkpoint(run, number, state, Some(change)) => {
-                Input::ChildKeepsWithAlarm { child: child_of(run)?, run, number, state, change }
+                Input::ChildCheckpointsWithAlarm {
+                    child: child_of(run)?,
+                    run,
+                    number,
+                    state,
+                    change,
+                }
             }
             Notice::Checkpoint(run, number, state, None) => {
-                Input::ChildKeeps { child: child_of(run)?, run, number, state }
+                Input::ChildCheckpoints { child: child_of(run)?, run, number, state }
             }
             Notice::UnrankedCheckpoint(run, number, state, change) => {
-                Input::ChildKeepsUnranked { child: child_of(run)?, run, number, state, change }
+                Input::ChildCheckpointsUnranked {
+                    child: child_of(run)?,
+                    run,
+                    number,
+                    state,
+                    change,
+                }
             }
             Notice::Confirm(run, number) => {
                 Input::ChildConfirms { child: child_of(run)?, run, number }

@@ -100,7 +100,7 @@ impl<B> Supervisor<B> {
         }
 
         let reply = self.inner.request(Request::Restart(id.clone())).await?;
-        let Reply::Restarted(result) = reply else { return Err(unexpected(&reply)) };
+        let Reply::Exists(result) = reply else { return Err(unexpected(&reply)) };
         result
     }
 
@@ -219,6 +219,6 @@ const fn terminated(exists: bool) -> Terminated {
 }
 
 fn exists(reply: Reply) -> Result<bool, RequestError> {
-    let Reply::Restarted(result) = reply else { return Err(unexpected(&reply)) };
+    let Reply::Exists(result) = reply else { return Err(unexpected(&reply)) };
     result
 }

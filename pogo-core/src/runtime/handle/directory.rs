@@ -42,7 +42,7 @@ impl Directory for DriverDirectory {
         let entity = target.entity;
         let command = move |reply| match (spec, entity) {
             (Some(spec), Some(entity)) => Command::WakeEntity(spec, entity, reply),
-            (spec, _) => Command::Client(Request::Activate { id, spec }, reply),
+            (spec, _) => Command::Client(Request::Wake { id, spec }, reply),
         };
         let response = self.0.upgrade().map(|commands| ask(&commands, command));
         Box::pin(async { response.ok_or(Stopped)?.await })

@@ -159,7 +159,7 @@ async fn write_specs(
         }
     }
     for reply in join_all(switches).await {
-        if let Reply::Restarted(result) = reply? {
+        if let Reply::Exists(result) = reply? {
             result?;
         }
     }

@@ -227,7 +227,7 @@ impl ChildRunner {
         self.runs.absorb(run, state);
     }
 
-    /// Executes [`Output::Kept`].
+    /// Executes [`Output::Checkpointed`].
     pub fn kept(&self, run: RunId, number: u64, refusal: Option<String>) {
         self.runs.checkpoint_answered(run, number, refusal);
     }

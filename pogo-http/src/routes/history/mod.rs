@@ -191,7 +191,8 @@ impl History {
 
 /// Returns the child's state. The state is interned if status and member fully determine it.
 fn intern(recent: &mut FxHashMap<u64, Arc<ChildState>>, child: &ChildInfo) -> Arc<ChildState> {
-    if child.status != Status::Running && (child.finding.is_some() || child.waits_for.is_some()) {
+    if child.status != Status::Running && (child.app_status.is_some() || child.waits_for.is_some())
+    {
         return Arc::new(ChildState::of(child));
     }
     let hash = FxBuildHasher.hash_one((&child.status, &child.member));

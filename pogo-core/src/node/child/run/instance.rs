@@ -51,7 +51,7 @@ pub(in crate::node) struct Local {
 pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
     /// The application-defined status.
-    pub(in crate::node) finding: Option<AppStatus>,
+    pub(in crate::node) app_status: Option<AppStatus>,
     /// The reason why the latest run reported itself unhealthy.
     pub(in crate::node) unhealthy: Option<String>,
     /// The error with which a completed child ended, if any.
@@ -237,7 +237,7 @@ impl Local {
     pub(in crate::node) fn extras(&self) -> &ReportExtras {
         static NONE: ReportExtras = ReportExtras {
             endpoint: None,
-            finding: None,
+            app_status: None,
             unhealthy: None,
             failure: None,
             waits_for: None,
@@ -262,7 +262,7 @@ impl Local {
     pub(super) fn forget_previous_run(&mut self) {
         if let Some(extras) = &mut self.extras {
             extras.endpoint = None;
-            extras.finding = None;
+            extras.app_status = None;
             extras.unhealthy = None;
             extras.first_shutdown = None;
         }
@@ -295,7 +295,7 @@ impl Local {
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
-        let ReportExtras { endpoint, finding, unhealthy, failure, offer, .. } = self.extras();
+        let ReportExtras { endpoint, app_status, unhealthy, failure, offer, .. } = self.extras();
 
         let unhealthy =
             self.state.store_error().or(unhealthy.as_ref()).filter(|_| self.is_active()).cloned();
@@ -311,7 +311,7 @@ impl Local {
             self.failures.published_count() > 0 && self.is_instance() && !self.has_failed_here();
 
         let more = More {
-            finding: finding.clone(),
+            app_status: app_status.clone(),
             failure,
             stop: self.hold.pending_stop(),
             offer,

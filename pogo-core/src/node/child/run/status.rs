@@ -54,9 +54,9 @@ pub(in crate::node) fn extend_start(view: &mut ChildView<'_>, run: RunId, by: Du
 
 pub(in crate::node) fn on_app_status(view: &mut ChildView<'_>, run: RunId, status: AppStatus) {
     if let Some(local) = view.child.local_with(run)
-        && local.extras().finding.as_ref() != Some(&status)
+        && local.extras().app_status.as_ref() != Some(&status)
     {
-        local.extras_mut().finding = Some(status);
+        local.extras_mut().app_status = Some(status);
         view.publish();
     }
 }

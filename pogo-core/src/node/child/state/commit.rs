@@ -143,7 +143,7 @@ pub(super) fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outc
         view.emit(if let Outcome::Unknown(reason) = outcome {
             Output::CheckpointUnknown { child, run, number, reason: reason.to_owned() }
         } else {
-            Output::Kept { child, run, number, refusal: refusal() }
+            Output::Checkpointed { child, run, number, refusal: refusal() }
         });
     }
 }

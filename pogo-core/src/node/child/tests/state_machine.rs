@@ -23,15 +23,15 @@ fn checkpoints_behind_a_write_share_the_next_one() {
     assert!(it.outputs().is_empty());
     assert_eq!((checkpoint(&mut it, run, 2), checkpoint(&mut it, run, 3)), (None, None));
     it.store(&first);
-    assert!(matches!(it.outputs()[..], [Output::Kept { number: 1, refusal: None, .. }]));
+    assert!(matches!(it.outputs()[..], [Output::Checkpointed { number: 1, refusal: None, .. }]));
     let second = it.write().unwrap();
     assert_eq!(Entry::read(&second.0.record).unwrap().state().unwrap(), "3");
     it.store(&second);
     assert!(matches!(
         it.outputs()[..],
         [
-            Output::Kept { number: 2, refusal: None, .. },
-            Output::Kept { number: 3, refusal: None, .. }
+            Output::Checkpointed { number: 2, refusal: None, .. },
+            Output::Checkpointed { number: 3, refusal: None, .. }
         ]
     ));
 }
@@ -55,7 +55,7 @@ fn fenced_instance_writes_neither_checkpoints_nor_alarms() {
     let fenced = it.with(|view| state::merge(view, state::Received::decode(&record).unwrap()));
     assert!(fenced.is_some());
     assert_eq!(checkpoint(&mut it, run, 1), None);
-    assert!(matches!(it.outputs()[..], [Output::Kept { refusal: Some(_), .. }]));
+    assert!(matches!(it.outputs()[..], [Output::Checkpointed { refusal: Some(_), .. }]));
     it.with(|view| state::on_alarm_change(view, run, 1, AlarmChange::Cancel));
     assert_eq!(it.write(), None);
     assert!(matches!(it.outputs()[..], [Output::AlarmStored { refusal: Some(_), .. }]));
@@ -69,7 +69,7 @@ fn fenced_run_is_stopped_before_its_queued_checkpoint_is_refused() {
     it.receive(&rival_checkpoint());
     assert!(matches!(
         it.outputs()[..],
-        [Output::StopChild { .. }, Output::Kept { number: 2, refusal: Some(_), .. }]
+        [Output::StopChild { .. }, Output::Checkpointed { number: 2, refusal: Some(_), .. }]
     ));
 }
 

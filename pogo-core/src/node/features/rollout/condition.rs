@@ -45,7 +45,7 @@ impl Condition {
         let is_able = is_able_to_work(
             &local.spec().kind,
             extras.unhealthy.as_deref(),
-            extras.finding.as_ref(),
+            extras.app_status.as_ref(),
         );
 
         Self::new(local.is_running(), local.has_failed_here() || !is_able)
@@ -53,8 +53,9 @@ impl Condition {
 
     fn of_report(kind: &Kind, report: &Report) -> Self {
         let more = report.more.as_deref();
-        let is_able = more
-            .is_none_or(|it| is_able_to_work(kind, it.unhealthy.as_deref(), it.finding.as_ref()));
+        let is_able = more.is_none_or(|it| {
+            is_able_to_work(kind, it.unhealthy.as_deref(), it.app_status.as_ref())
+        });
 
         let has_failed = report.failures > 0 && !more.is_some_and(|it| it.are_failures_inherited);
         let is_down = matches!(

@@ -51,6 +51,6 @@ fn error_in(reply: Reply) -> Option<StartChildError> {
     if let Reply::Started(results) = reply {
         return results.into_iter().find_map(Result::err);
     }
-    let Reply::Restarted(result) = reply else { return None };
+    let Reply::Exists(result) = reply else { return None };
     result.err().map(StartChildError::from)
 }

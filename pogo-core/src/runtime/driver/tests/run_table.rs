@@ -434,6 +434,6 @@ async fn run_is_busy_until_its_last_guard_is_dropped() {
     assert!(matches!(fixture.next_input().await, Input::ChildBusy { .. }));
     assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     fixture.runs.grant_busy(RUN, 1);
-    assert!(matches!(fixture.next_input().await, Input::ChildFound { .. }));
+    assert!(matches!(fixture.next_input().await, Input::ChildSetsStatus { .. }));
     assert!(matches!(fixture.next_input().await, Input::ChildIdle { .. }));
 }

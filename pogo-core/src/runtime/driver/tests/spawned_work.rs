@@ -278,7 +278,7 @@ async fn isolated_run_drops_all_tasks_before_it_exits() {
         }
     });
     fixture.start();
-    while !matches!(fixture.next_input().await, Input::ChildFound { .. }) {}
+    while !matches!(fixture.next_input().await, Input::ChildSetsStatus { .. }) {}
 
     fixture.stop(Shutdown::Immediate);
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);

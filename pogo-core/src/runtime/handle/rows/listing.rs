@@ -94,7 +94,7 @@ fn describe(
         generation: Generation::new(1),
         outdated: false,
         labels: Labels::default(),
-        finding: None,
+        app_status: None,
         unhealthy,
         waits_for: None,
     }

@@ -244,7 +244,7 @@ async fn release(member: &Access, id: &ChildId, hold: &Hold) {
 }
 
 async fn request_transition(member: &Access, request: Request) -> Result<(), RequestError> {
-    let Reply::Restarted(Err(error)) = member.request(request).await? else {
+    let Reply::Exists(Err(error)) = member.request(request).await? else {
         return Ok(());
     };
     Err(error)
