@@ -216,6 +216,7 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
         () = shutdown.first() => return Ok(Departure::Left),
     };
     let Prepared { settings, mut http, spans, listener, address } = prepared;
+    privacy::withhold_credentials(&settings.backend);
     let policy = SharedPolicy::new(settings.command.clone());
     let programs = Command::with_policy(policy.clone(), http.output.clone());
     let metrics = AgentMetrics::default();

@@ -22,7 +22,7 @@ pub use self::{
     toml::{from_toml, position},
 };
 pub(crate) use self::{
-    redact::{without_login, without_passwords},
+    redact::{password_of, without_login, without_passwords},
     replicas::{REPLICA_INDEX, REPLICA_OF},
     spec_dir::SpecFiles,
     spec_files::in_bodies_of,

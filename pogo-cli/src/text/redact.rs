@@ -10,6 +10,13 @@ pub(crate) fn without_login(url: &str) -> String {
     format!("{scheme}://{rest}{query}")
 }
 
+/// Returns the password in a valid URL as it is written there, if the URL has one.
+pub(crate) fn password_of(url: &str) -> Option<&str> {
+    let (_, tail) = url.split_once("://")?;
+    let (login, _) = tail.split('?').next()?.rsplit_once('@')?;
+    login.split_once(':').map(|(_, password)| password).filter(|password| !password.is_empty())
+}
+
 /// Hides passwords wherever `message` quotes one of `inputs`. An input can be malformed, so
 /// everything up to its end is hidden.
 pub(crate) fn without_passwords(message: &str, inputs: impl IntoIterator<Item = String>) -> String {

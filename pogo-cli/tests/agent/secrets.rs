@@ -214,6 +214,27 @@ fn environment_file_is_read_at_each_start_and_stays_on_the_member() {
     restart_and_expect("hidden");
 }
 
+#[cfg(feature = "postgres")]
+#[test]
+fn agent_withholds_the_credentials_of_its_backend_before_it_connects() {
+    // This server never responds, so the agent starts no program.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://app:{SECRET}@{}/shop", server.local_addr().unwrap());
+    let log = tempfile::NamedTempFile::new().unwrap();
+
+    let mut command =
+        pogo(&["agent", "--until-stdin-closes", "--http", "127.0.0.1:0", "--backend", &url]);
+    command.envs([("PGPASSWORD", SECRET), ("DATABASE_URL", &url), ("POGO_LOG", "info")]);
+    command.stdin(std::process::Stdio::piped()).stderr(log.reopen().unwrap());
+    let mut agent = command.spawn().unwrap();
+
+    let text = wait_for("the names", || {
+        fs::read_to_string(&log).ok().filter(|text| text.contains("PGPASSWORD"))
+    });
+    assert!(text.contains("DATABASE_URL") && !text.contains(SECRET), "{text}");
+    agent.wait().unwrap();
+}
+
 #[test]
 fn program_cannot_open_the_environment_or_memory_of_its_agent() {
     let mut config = tempfile::NamedTempFile::new_in("/tmp").unwrap();

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     dotenv,
-    variables::{is_forbidden, is_inherited, why_forbidden},
+    inheritance::is_inherited,
+    variables::{is_forbidden, why_forbidden},
 };
 use crate::text;
 
@@ -94,7 +95,7 @@ pub(super) fn parse(
 }
 
 /// Returns a variable of the agent, if programs inherit it.
-fn inherited(name: &str) -> Option<String> {
+pub(super) fn inherited(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|_| is_inherited(name))
 }
 

@@ -6,8 +6,8 @@ use pogo::{ChildContext, ChildSpec};
 use tokio::{process::Command, task::spawn_blocking};
 
 use super::{
-    Process, ScheduleState, Settings, SharedPolicy, output_capture::OutputCapture,
-    variables::is_inherited,
+    Process, ScheduleState, Settings, SharedPolicy, inheritance::is_inherited,
+    output_capture::OutputCapture,
 };
 
 /// Environment variable that holds the fencing token of a strict program, in decimal.
@@ -17,6 +17,7 @@ pub(super) const REPLICA_INDEX: &str = "POGO_REPLICA_INDEX";
 
 /// The variables that one run of a program gets in addition to the agent's. They may be secrets,
 /// so this type does not implement `Debug`.
+#[cfg_attr(test, derive(Default))]
 pub(super) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
@@ -47,7 +48,7 @@ impl Environment {
         Ok(Self(variables))
     }
 
-    /// Gives `command` these variables and the agent's, except `POGO_*`, which may hold a token.
+    /// Gives `command` these variables and those that it inherits from the agent.
     pub(super) fn apply(&self, command: &mut Command) {
         command
             .env_clear()

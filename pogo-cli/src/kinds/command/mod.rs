@@ -18,6 +18,7 @@ mod env_file;
 mod environment;
 mod error;
 mod health;
+mod inheritance;
 #[cfg(target_os = "linux")]
 mod orphans;
 mod output_capture;
@@ -48,6 +49,7 @@ mod watchdog;
 pub use pogo::schedule::{Missed, Overlap, ScheduleState};
 use pogo::{Child, ChildContext, ChildError, Exit, child::AllowList, http::Output};
 
+pub(crate) use self::inheritance::withhold_credentials;
 pub(crate) use self::output_capture::OUTPUT;
 pub(crate) use self::policy::{AllowedVariables, Policy, SharedPolicy};
 #[cfg(target_os = "linux")]

@@ -104,11 +104,6 @@ fn matches_any(patterns: &[&str], name: &str) -> bool {
         .any(|it| it.strip_suffix('*').map_or(*it == name, |prefix| name.starts_with(prefix)))
 }
 
-/// Returns whether programs inherit the agent's variable `name`. Pogo's own may hold a token.
-pub(super) fn is_inherited(name: &str) -> bool {
-    !name.starts_with("POGO_")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
