@@ -2,10 +2,7 @@
 
 use pogo_core::{membership::QuorumHealth, node::MemberView};
 
-use crate::status::{ClusterStatus, Problem};
-
-const POSSIBLE_LOSS: &str =
-    "a quorum of voters had lost its data, so acknowledged writes may be lost";
+use crate::status::{ClusterStatus, POSSIBLE_LOSS, Problem};
 
 impl ClusterStatus {
     /// Adds a lost quorum and the unusable voters, unless another problem already reports them.

@@ -31,6 +31,13 @@ use crate::{
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";
 
+/// The notice for [`QuorumHealth::may_have_lost_writes`].
+pub const POSSIBLE_LOSS: &str =
+    "a quorum of voters had lost its data, so acknowledged writes may be lost";
+
+/// How a member's reason begins if a child waits for a checkpoint that the backend has lost.
+const MISSING_CHECKPOINT: &str = "its checkpoint is missing";
+
 /// Maximum number of children in [`ClusterStatus::problems`].
 pub(super) const MAX_CHILDREN: usize = 100;
 
@@ -79,6 +86,12 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Returns whether this is a loss of data that is neither repaired nor accepted, or a failed read that may hide one.
+    pub fn is_loss(&self) -> bool {
+        matches!(&*self.status, "data-loss" | "unfinished-restore" | "unknown")
+            || self.reason.starts_with(MISSING_CHECKPOINT)
+    }
+
     pub(super) fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
         let member = Some(name.clone());
         let status = status.to_owned();
@@ -129,8 +142,11 @@ impl ClusterStatus {
         let reason = "it stopped responding; restart it, or use `pogo forget` if it was replaced";
         problems.extend(failed.iter().map(|name| Problem::of_member(name, "failed", reason)));
         // One cause can leave thousands of children pending, which must not hide the failures.
-        let (assigned, pending): (Vec<_>, Vec<_>) =
-            children.iter().filter_map(Problem::of_child).partition(|it| it.member.is_some());
+        let (mut assigned, pending): (Vec<_>, Vec<_>) = children
+            .iter()
+            .filter_map(Problem::of_child)
+            .partition(|problem| problem.member.is_some() || problem.is_loss());
+        put_losses_first(&mut assigned);
         let omitted = (assigned.len() + ended.len() + pending.len()).saturating_sub(MAX_CHILDREN);
         let of_children = assigned.into_iter().chain(ended.iter().map(Problem::of_ended));
         problems.extend(of_children.chain(pending).take(MAX_CHILDREN));
@@ -252,8 +268,10 @@ impl ClusterStatus {
         let total = self.problems.len() + services.len();
         let first = self.problems.iter().take_while(|it| it.child.is_none()).count();
         self.healthy &= services.is_empty();
+        put_losses_first(&mut services);
         services.truncate(MAX_CHILDREN / 2);
         self.problems.splice(first..first, services);
+        put_losses_first(self.problems.get_mut(first..).unwrap_or_default());
         self.problems.truncate(first + MAX_CHILDREN);
         self.omitted += total - self.problems.len();
         self
@@ -268,6 +286,11 @@ impl ClusterStatus {
         self.healthy &= forked.is_empty();
         self
     }
+}
+
+/// `pogo wait` must see a loss, however many other problems the limit omits.
+fn put_losses_first(problems: &mut [Problem]) {
+    problems.sort_by_key(|problem| !problem.is_loss());
 }
 
 fn count(names: impl Iterator<Item = String>) -> BTreeMap<String, usize> {
@@ -575,6 +598,22 @@ mod tests {
     fn large_entity_needs_attention_but_delays_no_deploy() {
         let entity = child(&json!({"unhealthy": LARGE_STATE_REASON}));
         assert!(problem(&entity).is_some() && is_healthy(&entity));
+    }
+
+    #[test]
+    fn limit_never_hides_a_loss() {
+        let mut children = vec![child(&json!({"unhealthy": "disk full"})); 150];
+        let waits_for = format!("{MISSING_CHECKPOINT}: restore a snapshot");
+        children.push(child(&json!({"status": {"state": "starting"}, "waits_for": waits_for})));
+
+        let down = vec![Problem::of_service("web", "down", ""); 70];
+        let lost = vec![Problem::of_service("cart", "data-loss", "")];
+        let status = ClusterStatus::new(&[], &[], &Health::Healthy, &children, &[])
+            .with_services([down.clone(), lost].concat())
+            .with_services(down.clone())
+            .with_services(down);
+
+        assert_eq!(status.problems.iter().filter(|problem| problem.is_loss()).count(), 2);
     }
 
     #[test]

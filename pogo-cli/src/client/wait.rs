@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use hyper::Method;
 use pogo::{ChildInfo, Status, monitor::Explanation};
-use pogo_http::status::{ClusterStatus, problem};
+use pogo_http::status::{ClusterStatus, POSSIBLE_LOSS, problem};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
@@ -33,6 +33,9 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// child is starting or moving, and no replica group depends on one member because its other replicas are failing or
 /// have yet to move. It also waits for entities that are changing their mode.
 /// Routine wakes and idle stops do not count. Neither do other failing children, but the result mentions them.
+///
+/// It does not succeed while `pogo status` reports `data-loss`, a missing checkpoint or an unfinished restore, because
+/// the running members may have the only copy of the lost data.
 ///
 /// A member that has just joined must start its share of the children. If a member cannot run children that other
 /// members run, the command does not succeed. A broken release thus stops at its first member.
@@ -104,12 +107,26 @@ fn is_starting(error: &ClientError) -> bool {
         || matches!(error, ClientError::Refused { code, .. } if code == "not_ready")
 }
 
-/// Returns the [`obstacle`] and the [`failing_children`].
+/// Returns the [`obstacle`], and a warning about what does not prevent a stop.
 async fn poll(client: &Client) -> Result<(Option<String>, Option<String>), ClientError> {
     client.agent.text("/readyz").await?;
     let status: ClusterStatus = client.agent.request(Method::GET, "/v1/status", None).await?;
 
-    Ok((obstacle(client, &status).await?, failing_children(&status)))
+    let warnings: Vec<_> =
+        possible_loss(&status).into_iter().chain(failing_children(&status)).collect();
+    Ok((obstacle(client, &status).await?, (!warnings.is_empty()).then(|| warnings.join(", and "))))
+}
+
+/// Describes a loss that is neither repaired nor accepted, or a failed read that may hide one.
+fn unresolved_loss(status: &ClusterStatus) -> Option<String> {
+    let mut losses = status.problems.iter().filter(|problem| problem.is_loss());
+    losses.find_map(|loss| Some(format!("{}: {}", loss.child.as_ref()?, loss.reason)))
+}
+
+/// The voters report this after they have continued with what they had. Waiting would not bring anything back.
+fn possible_loss(status: &ClusterStatus) -> Option<String> {
+    let is_reported = status.quorum.as_ref()?.may_have_lost_writes;
+    is_reported.then(|| POSSIBLE_LOSS.to_owned())
 }
 
 /// Describes the children that need attention, if there are any.
@@ -129,6 +146,10 @@ fn failing_children(status: &ClusterStatus) -> Option<String> {
 
 /// Returns a reason why no member should be stopped now.
 async fn obstacle(client: &Client, status: &ClusterStatus) -> Result<Option<String>, ClientError> {
+    if let Some(loss) = unresolved_loss(status) {
+        return Ok(Some(loss));
+    }
+
     let children = awaited_children(client).await?;
     let exposed = exposed_replicas(&children);
     let changing = children.iter().find(|child| is_disrupted(child) && problem(child).is_none());
@@ -224,6 +245,24 @@ mod tests {
         assert_eq!(mention(None, 0), None);
         assert_eq!(mention(Some("w"), 0).unwrap(), "w needs attention: refused; see `pogo status`");
         assert!(mention(Some("w"), 2).unwrap().starts_with("w and 2 more need attention"));
+    }
+
+    #[test]
+    fn reported_loss_prevents_a_stop_but_a_failing_child_does_not() {
+        for (category, reason, is_obstacle) in [
+            ("data-loss", "the store has lost data", true),
+            ("unfinished-restore", "its entities do not run", true),
+            ("unknown", "its entities cannot be counted", true),
+            ("starting", "its checkpoint is missing: restore a snapshot", true),
+            ("starting", "it failed recently", false),
+            ("forked", "a conflicting state is retained", false),
+        ] {
+            let problem = json!({"child": "cart", "status": category, "reason": reason});
+            let status = json!({"healthy": false, "members": {}, "children": {}, "problems": [problem], "omitted": 0});
+
+            let loss = unresolved_loss(&serde_json::from_value(status).unwrap());
+            assert_eq!(loss, is_obstacle.then(|| format!("cart: {reason}")));
+        }
     }
 
     #[test]
