@@ -101,7 +101,7 @@ fn records_of(checkpoint: Option<&[u8]>) -> Result<Contents, String> {
     pogo_core::json::decode(checkpoint).map_err(|error| {
         format!(
             "its checkpoint is damaged, so its keys and messages would be lost: {error}; to accept that, delete it with \
-             `pogo stop`, and then restore a snapshot with `--revive` or create it again"
+             `pogo stop --delete-state`, and then restore a snapshot with `--revive` or create it again"
         )
     })
 }

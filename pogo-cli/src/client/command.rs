@@ -108,14 +108,20 @@ pub enum ClientCommand {
         /// Connection and output options
         target: Target,
     },
-    /// Stops children and deletes their specs and state
+    /// Stops children and deletes them
     ///
-    /// To keep the spec and state, use `pogo pause`. Stopping a finished or failed job deletes its
-    /// outcome, so the next `pogo apply` that lists the job runs it again.
+    /// If any of the children has a stored state, the command changes nothing unless it gets --delete-state. That
+    /// includes idle and paused children, and the run history of a scheduled job. To keep the spec and state, use
+    /// `pogo pause`.
+    ///
+    /// Stopping a finished or failed job deletes its outcome, so the next `pogo apply` that lists the job runs it again.
     Stop {
         /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Also stop children that have a stored state, and delete that state; `POGO_ACCEPT_LOSS=yes` implies this
+        #[arg(long)]
+        delete_state: bool,
         /// Wait up to this long for each child to stop [default: 5m]
         #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,

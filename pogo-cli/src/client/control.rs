@@ -1,9 +1,13 @@
 //! `pogo stop`, `restart`, `pause` and `resume`.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use hyper::Method;
 use pogo::Status;
+use pogo_core::backend::Waiver;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +19,7 @@ use super::{
     printing::note,
     queries::find,
     rollout::verifier::Verifier,
-    scheduled_runs,
+    scheduled_runs, stored_state,
     table::printable,
     wait_options::WaitOptions,
 };
@@ -32,7 +36,7 @@ impl Action {
     /// Returns the command's name and the description of its result.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stop => ("stop", "has stopped, and is deleted with its state"),
+            Self::Stop => ("stop", "has stopped, and is deleted"),
             Self::Restart => ("restart", "has restarted"),
             Self::Pause => ("pause", "is paused"),
             Self::Resume => ("resume", "has resumed"),
@@ -40,7 +44,44 @@ impl Action {
     }
 }
 
-/// Applies `action` to the children and replica groups called `names`.
+/// Deletes the children and replica groups called `names`. With `wait`, they stop in the order in which they are named.
+pub(super) async fn stop(
+    names: &[String],
+    target: &Target,
+    deletes_state: bool,
+    wait: Option<Duration>,
+) -> Result<Answered, ClientError> {
+    let client = &Client::about(names, target)?;
+    let mut resolved = BTreeMap::new();
+    for name in names {
+        resolved.insert(name.as_str(), groups::resolve(client, name).await?);
+    }
+
+    if !deletes_state && !Waiver::Loss.is_given() {
+        stored_state::check_none(client, resolved.values().flatten()).await?;
+    }
+
+    each(names, async |name| {
+        let ids = resolved.get(name).map(Vec::as_slice).unwrap_or_default();
+        halt(client, Action::Stop, ids, wait).await
+    })
+    .await
+}
+
+/// Pauses the children and replica groups called `names`. With `wait`, they stop in the order in which they are named.
+pub(super) async fn pause(
+    names: &[String],
+    target: &Target,
+    wait: Option<Duration>,
+) -> Result<Answered, ClientError> {
+    let client = &Client::about(names, target)?;
+    each(names, async |name| {
+        halt(client, Action::Pause, &groups::resolve(client, name).await?, wait).await
+    })
+    .await
+}
+
+/// Restarts or resumes the children and replica groups called `names`.
 pub(super) async fn run(
     action: Action,
     names: &[String],
@@ -48,14 +89,6 @@ pub(super) async fn run(
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
     let client = &Client::about(names, target)?;
-    if matches!(action, Action::Stop | Action::Pause) {
-        // With `--wait`, the children stop in the order in which they are named.
-        return each(names, async |name| {
-            stop(client, action, &groups::resolve(client, name).await?, options.wait).await
-        })
-        .await;
-    }
-
     let mut ids = Vec::new();
     let mut seen = BTreeSet::new();
     for name in names {
@@ -108,7 +141,7 @@ async fn start(
 }
 
 /// Stops or pauses children, and optionally waits until none of them runs.
-async fn stop(
+async fn halt(
     client: &Client,
     action: Action,
     ids: &[String],
@@ -173,7 +206,7 @@ async fn send_all(
 
         if !will_wait {
             let (verb, _) = action.words();
-            let effect = if action == Action::Stop { " and be deleted with its state" } else { "" };
+            let effect = if action == Action::Stop { " and be deleted" } else { "" };
             client.show(&outcome, |_| format!("{} will {verb}{effect}\n", printable(id)))?;
         }
         accepted.push((id.to_owned(), outcome));

@@ -39,6 +39,7 @@ pub(crate) mod snapshot;
 mod specs;
 pub(crate) mod state;
 pub(crate) mod status;
+mod stored_state;
 mod table;
 #[cfg(feature = "top")]
 mod top;
@@ -52,7 +53,7 @@ pub use self::options::{
 pub(crate) use self::{
     added_options::AddedOptions, apply::rollback::command as rollback, connection::Connection,
 };
-use self::{api::Client, control::Action, outcome::each, wait_options::WaitOptions};
+use self::{api::Client, control::Action, outcome::each};
 pub use self::{
     command::ClientCommand,
     jobs::TriggerArgs,
@@ -98,11 +99,11 @@ pub(crate) async fn run_with(
         C::Replace { id, change, target } => {
             children::replace(&Client::of(&target)?, &id, &change, added, options).await
         }
-        C::Stop { ids, wait, target } => {
-            control::run(Action::Stop, &ids, &target, WaitOptions { wait, ..options }).await
+        C::Stop { ids, delete_state, wait, target } => {
+            control::stop(&ids, &target, delete_state, wait).await
         }
         C::Restart { ids, target } => control::run(Action::Restart, &ids, &target, options).await,
-        C::Pause { ids, target } => control::run(Action::Pause, &ids, &target, options).await,
+        C::Pause { ids, target } => control::pause(&ids, &target, options.wait).await,
         C::Resume { ids, target } => control::run(Action::Resume, &ids, &target, options).await,
         C::Lookup { ids, spec, target } => {
             let client = Client::about(&ids, &target)?;

@@ -44,7 +44,7 @@ const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// member. The state of a temporary child cannot be replaced.
 ///
 /// If an entity's keys or messages cannot be decoded, save the output of --json. Then delete the entity with
-/// `pogo stop`, and use `pogo snapshot restore --revive` or create it again.
+/// `pogo stop --delete-state`, and use `pogo snapshot restore --revive` or create it again.
 ///
 /// On gossip and libp2p, a replacement is refused while a failed member may still run the child. Restart that member,
 /// or use `pogo forget` if its process has ended. A quorum child needs only its quorum, if you query a voter.

@@ -148,7 +148,7 @@ fn help_names_settings_and_side_effects() {
         ("agent", "allow_env"),
         ("agent", "env_dirs"),
         ("restart", "runs again"),
-        ("stop", "deletes their specs and state"),
+        ("stop", "unless it gets --delete-state"),
         ("trigger", "<ID>  Child id"),
         ("sim", "checks invariants\n"),
     ] {

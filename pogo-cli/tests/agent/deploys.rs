@@ -347,7 +347,7 @@ fn replica_group_is_managed_by_its_name() {
     assert_eq!(agent.command(&["stop", "w "]).status.code(), Some(1));
     agent.done(&["start", "w", "--kind", "idle"]);
     let stopped = agent.done(&["stop", "w", "--wait"]);
-    assert_eq!(stopped, "w has stopped, and is deleted with its state\n");
+    assert_eq!(stopped, "w has stopped, and is deleted\n");
     assert_eq!(agent.done(&["stop", "w", "--wait"]).lines().count(), 3);
     assert_eq!(agent.children(), []);
 }

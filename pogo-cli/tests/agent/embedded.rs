@@ -117,7 +117,7 @@ fn change_never_reaches_a_similar_id() {
         service.deposit(name, 100);
         service.deposit(twin, 1);
         let id = &format!("account/{twin}");
-        service.expect(0, &["stop", id, "--wait", "20s"]);
+        service.expect(0, &["stop", id, "--delete-state", "--wait", "20s"]);
         for command in [
             &["stop", id][..],
             &["pause", id],
@@ -152,7 +152,7 @@ fn state_is_set_from_a_file_or_a_snapshot_and_a_failed_revival_says_so() {
     host.expect(0, &["state", "account/ada", "--choose", fork]);
     assert_eq!(host.deposit("ada", 1), 101);
 
-    host.expect(0, &["stop", "account/ada", "--wait", "20s"]);
+    host.expect(0, &["stop", "account/ada", "--delete-state", "--wait", "20s"]);
     assert_eq!(host.deposit("ada", 1), 1);
     let restore = |code, flag| {
         host.expect(code, &["snapshot", "restore", &backup, "--id", "account/ada", flag])
@@ -175,11 +175,12 @@ fn escaped_id_names_one_child() {
     let service = Service::start(member("escapes", "a").kind(Account::kind(())));
     service.deposit("bob ", 1);
     service.deposit("bob\\u{20}", 2);
-    let refusal = service.expect(1, &["stop", "account/bob\\u{20}"]);
+    let refusal = service.expect(1, &["stop", "account/bob\\u{20}", "--delete-state"]);
     assert!(refusal.contains("account/bob\\u{5c}u{20}"), "{refusal}");
-    service.expect(0, &["stop", "account/bob\\u{5c}u{20}", "--wait", "20s"]);
+    service.expect(0, &["stop", "account/bob\\u{5c}u{20}", "--delete-state", "--wait", "20s"]);
     assert_eq!(service.deposit("bob ", 0), 1);
-    service.expect(0, &["stop", "account/bob\\u{20}"]);
+    assert!(service.expect(1, &["stop", "account/bob\\u{20}"]).contains("stored state"));
+    service.expect(0, &["stop", "account/bob\\u{20}", "--delete-state"]);
 }
 
 #[test]

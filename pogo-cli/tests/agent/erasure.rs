@@ -23,7 +23,7 @@ fn state_of_a_stopped_entity_leaves_the_data_directory_of_a_quiet_member() {
     service.deposit("ada", BALANCE);
     service.deposit("bob", BALANCE + 1);
     assert!(is_stored(BALANCE));
-    service.expect(0, &["stop", "account/ada", "--wait", "20s"]);
+    service.expect(0, &["stop", "account/ada", "--delete-state", "--wait", "20s"]);
     wait_for("the state is erased", || (!is_stored(BALANCE)).then_some(()));
     assert!(is_stored(BALANCE + 1));
 }

@@ -59,6 +59,7 @@ mod snapshots;
 #[cfg(target_os = "linux")]
 mod state;
 mod status;
+mod stop;
 #[cfg(target_os = "linux")]
 mod termination;
 #[cfg(all(feature = "tls", target_os = "linux"))]

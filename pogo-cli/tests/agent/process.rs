@@ -26,6 +26,7 @@ pub(crate) fn pogo(args: &[&str]) -> Command {
     ] {
         command.env_remove(variable);
     }
+    command.env_remove("POGO_ACCEPT_LOSS");
     command.args(args).stdin(Stdio::null());
     command
 }

@@ -337,7 +337,7 @@ fn every_command_that_interrupts_a_scheduled_run_says_so() {
         "restart s".to_owned(),
         "replace s --restart transient".to_owned(),
         format!("apply {dir}/other.json --prune"),
-        "stop s".to_owned(),
+        "stop s --delete-state".to_owned(),
         "pause s".to_owned(),
     ] {
         if agent.get("/v1/children/s").status == 404 {

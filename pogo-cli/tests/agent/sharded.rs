@@ -104,7 +104,8 @@ fn commands_repair_pause_restart_and_stop_a_row_by_its_id() {
     host.expect(0, &["restart", "cart/ada"]);
     assert_eq!(add(&host, "ada", 1), 8);
 
-    host.expect(0, &["stop", "cart/bob", "--wait", "60s"]);
+    assert!(host.expect(1, &["stop", "cart/bob"]).contains("stored state of cart/bob"));
+    host.expect(0, &["stop", "cart/bob", "--delete-state", "--wait", "60s"]);
     for command in ["state", "explain", "pause", "resume", "restart", "stop"] {
         host.expect(1, &[command, "cart/bob"]);
     }
@@ -128,7 +129,7 @@ fn mistaken_call_and_repeated_stop_change_no_other_row() {
     }
 
     assert_eq!(add(&host, "bob ", 7), 7);
-    host.expect(0, &["stop", "cart/bob ", "--wait", "60s"]);
+    host.expect(0, &["stop", "cart/bob ", "--delete-state", "--wait", "60s"]);
     host.expect(1, &["stop", "cart/bob "]);
     assert_eq!(export(&host), before);
 }

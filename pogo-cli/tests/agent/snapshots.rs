@@ -246,7 +246,7 @@ fn revived_schedule_repeats_no_due_time() {
     wait_for_runs(1);
     agent.done(&["snapshot", "save", backup.to_str().unwrap()]);
     wait_for_runs(2);
-    agent.done(&["stop", "job", "--wait"]);
+    agent.done(&["stop", "job", "--delete-state", "--wait"]);
     for _ in 0..2 {
         agent.done(&["snapshot", "restore", backup.to_str().unwrap(), "--revive"]);
         wait_for_runs(1);

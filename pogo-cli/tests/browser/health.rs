@@ -86,7 +86,7 @@ fn failed_job_and_down_service_are_on_the_first_screen_of_desktop_and_phone() {
     }
 
     let _service = TcpListener::bind(address).unwrap();
-    agent.done(&["stop", "backup"]);
+    agent.done(&["stop", "backup", "--delete-state"]);
     page.wait("document.querySelector('#problems').hidden");
 }
 

@@ -81,7 +81,7 @@ fn documented_schedule_is_applied_from_a_file() {
     let agent = "pogo agent --name a --config pogo.toml &\n";
     let shell_output = shell_output(
         dir.path(),
-        &format!("{agent}{applied}pogo stop backup --wait 10s\nkill %1\n"),
+        &format!("{agent}{applied}pogo stop backup --delete-state --wait 10s\nkill %1\n"),
     );
     let [would, is] = ["backup would be created", "backup created"].map(|it| shell_output.find(it));
     assert!(would.is_some() && would < is, "{shell_output}");
@@ -98,7 +98,7 @@ fn documented_job_is_triggered_and_shows_its_history() {
         .expect("failed to write file");
     let commands = blocks(page, section).concat();
     let script = format!(
-        "pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --wait 10s\nkill %1\n"
+        "pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --delete-state --wait 10s\nkill %1\n"
     );
     let output = shell_output(dir.path(), &script);
     assert!(output.matches("T03:00:00+0").count() >= 3 && output.contains("triggered"), "{output}");

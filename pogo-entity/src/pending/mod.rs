@@ -120,7 +120,7 @@ async fn check_sender_is_gone(
             id,
             format!(
                 "the sender {sender:?} still exists, and could repeat its messages: resume or repair it, or delete it with \
-                 `pogo stop`"
+                 `pogo stop --delete-state`"
             ),
         )),
         Ok(_) | Err(ItemError::NotFound { .. }) => Ok(()),

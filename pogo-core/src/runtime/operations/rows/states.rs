@@ -133,7 +133,7 @@ pub(in crate::runtime::operations) async fn choose_row_state(
         StateChoice::Empty => {
             return Err(refused(
                 id,
-                "a sharded entity cannot start empty: delete it with `pogo stop`",
+                "a sharded entity cannot start empty: delete it with `pogo stop --delete-state`",
             ));
         }
         StateChoice::Fork(name) => {
