@@ -15,7 +15,8 @@ use clap::Subcommand;
 use futures_util::stream;
 use http_body_util::BodyExt;
 use hyper::{Method, body::Incoming};
-use pogo::snapshot::{RestoreReport, SnapshotFile, SnapshotSummary};
+use pogo::snapshot::{RestoreOptions, RestoreReport, SnapshotFile, SnapshotSummary};
+use pogo_core::backend::Waiver;
 use pogo_http::spool::Spool;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -35,8 +36,6 @@ use crate::text::{REPLICA_OF, exact_name};
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// The parameters of a restore that 0.2.0 lacks, newest first.
-const NEWER_OPTIONS: [&str; 4] = ["other_scope", "paused", "overwrite", "dry_run"];
 const PARTIAL_FILE: &str = "this snapshot was saved during an unfinished restore or after a loss of data, so it may lack children; \
     also restore the backup that `pogo snapshot save` has kept as FILE.previous";
 
@@ -46,12 +45,12 @@ pub(crate) enum SnapshotCommand {
     /// Writes specs, state, stopped and finished children, cordons and the fencing epoch to a file
     ///
     /// Children keep running, and the file has their checkpoints as of one instant. If it is not
-    /// exact in this sense, a warning gives the reason. To include the state that
-    /// they hand over when they stop, save through an agent with --weight 0 after stopping all
-    /// others. See docs/production/snapshots.md.
+    /// exact in this sense, the command writes nothing and gives the reason, unless it gets
+    /// --allow-inexact. To include the state that children hand over when they stop, save through
+    /// an agent with --weight 0 after stopping all others. See docs/production/snapshots.md.
     ///
-    /// An existing backup is kept as FILE.previous if it is much larger than the new one, if checkpoints are
-    /// missing, or if a restore is unfinished.
+    /// An existing backup is kept as FILE.previous if it is exact and the new one is not, if it is much larger than the new
+    /// one, if checkpoints are missing, or if a restore is unfinished.
     ///
     /// The file has a format version and a checksum, and names its scope. A save that is not exact fails if the
     /// fencing epoch rises while it runs, or if a child ends and its retention expires. Save again in that case.
@@ -65,6 +64,9 @@ pub(crate) enum SnapshotCommand {
     Save {
         /// File to create or replace; - writes to standard output
         file: PathBuf,
+        /// Write the snapshot even if it is not exact; `POGO_ACCEPT_LOSS=yes` implies this
+        #[arg(long)]
+        allow_inexact: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -72,8 +74,8 @@ pub(crate) enum SnapshotCommand {
     /// Merges a snapshot from any backend into the cluster
     ///
     /// Newer changes are left alone, so restoring twice is safe. A running child restarts only if
-    /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged or the
-    /// cluster cannot run one of its children. With `quorum=N`, the member must reach a quorum of voters.
+    /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged, if the
+    /// cluster cannot run one of its children, or if it is not exact and --allow-inexact is missing. With `quorum=N`, the member must reach a quorum of voters.
     ///
     /// A saved entity becomes a row if its kind is sharded here, and a child otherwise. A whole file needs sharded kinds
     /// without entities, and those do not run until the restore has finished.
@@ -115,15 +117,18 @@ pub(crate) enum SnapshotCommand {
         /// Accept entities from another scope, although no member here runs their kinds
         #[arg(long)]
         other_scope: bool,
+        /// Accept a snapshot that is not exact; `POGO_ACCEPT_LOSS=yes` implies this
+        #[arg(long)]
+        allow_inexact: bool,
         /// Print what would be restored, without changing anything
         #[arg(long)]
         dry_run: bool,
         /// Give up an interrupted restore instead, and keep the children as they are
-        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "dry_run"])]
+        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "allow_inexact", "dry_run"])]
         abandon: bool,
         /// Accept the problem `data-loss` instead, and continue with the data that the store has. Lost sharded
         /// entities start empty
-        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "dry_run", "abandon"])]
+        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "allow_inexact", "dry_run", "abandon"])]
         accept_loss: bool,
         /// Connection and output options
         #[command(flatten)]
@@ -140,6 +145,15 @@ struct Saved {
     /// Where the earlier backup is kept, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<String>,
+}
+
+/// A file that is ready to be restored.
+struct Verified {
+    upload: Upload,
+    /// It describes the whole file, even if only some children are uploaded.
+    summary: SnapshotSummary,
+    /// `None` also if the file does not record whether it is exact.
+    why_inexact: Option<String>,
 }
 
 /// The response to `--abandon`.
@@ -165,8 +179,8 @@ enum Line {
 
 pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientError> {
     match command {
-        SnapshotCommand::Save { file, target } => {
-            save(&Client::of(&target)?.wait_for_startup(), &file).await?;
+        SnapshotCommand::Save { file, allow_inexact, target } => {
+            save(&Client::of(&target)?.wait_for_startup(), &file, allow_inexact).await?;
         }
         SnapshotCommand::Restore { accept_loss: true, target, .. } => {
             accept_loss(&Client::of(&target)?.wait_for_startup()).await?;
@@ -183,44 +197,85 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             overwrite,
             paused,
             other_scope,
+            allow_inexact,
             dry_run,
             abandon: false,
             accept_loss: false,
             target,
         } => {
-            let client = Client::of(&target)?.wait_for_startup();
-            let (upload, summary) =
-                prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
+            let mut options = RestoreOptions::default();
+            options.revive = revive;
+            options.allow_pending = allow_pending;
+            options.overwrite = overwrite;
+            options.paused = paused;
+            options.other_scope = other_scope;
+            options.allow_inexact = allow_inexact;
+            options.dry_run = dry_run;
 
-            let mut path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
-            // An older agent refuses these parameters, whatever their value.
-            let newer = NEWER_OPTIONS.iter().zip([other_scope, paused, overwrite, dry_run]);
-            path.extend(
-                newer.filter(|(_, is_set)| *is_set).map(|(name, _)| format!("&{name}=true")),
-            );
-
-            let response = open(&client, &path, Some(upload)).await?;
-            let report = follow_restore(&client, response, dry_run).await?;
-            if let Some(scope) = &report.from_scope {
-                let notice = "which differs from that of this agent";
-                drop(writeln!(
-                    io::stderr(),
-                    "pogo: the snapshot is from the scope {scope:?}, {notice}"
-                ));
-            }
-            client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
-
-            let mut errors = failures(&report, overwrite);
-            if summary.during_restore && ids.is_empty() {
-                errors.push(PARTIAL_FILE.to_owned());
-            }
-            if !errors.is_empty() {
-                drop(writeln!(io::stderr(), "pogo: {}", errors.join("\npogo: ")));
-                return Ok(Answered::Refused);
-            }
+            return restore(&Client::of(&target)?.wait_for_startup(), &file, &ids, options).await;
         }
     }
     Ok(Answered::Done)
+}
+
+async fn restore(
+    client: &Client,
+    file: &Path,
+    ids: &[String],
+    options: RestoreOptions,
+) -> Result<Answered, ClientError> {
+    let RestoreOptions { revive, allow_pending, overwrite, paused, other_scope, dry_run, .. } =
+        options;
+    let Verified { upload, summary, why_inexact } =
+        prepare_upload(file, ids).map_err(|error| file_error(file, &error))?;
+
+    let mut path = format!(
+        "/v1/snapshot?revive={revive}&allow_pending={allow_pending}&overwrite={overwrite}&paused={paused}\
+         &other_scope={other_scope}&dry_run={dry_run}"
+    );
+    if let Some(reason) = why_inexact {
+        let remedy = "nothing was restored: use an exact backup, such as FILE.previous";
+        check_inexact(&reason, options.allow_inexact, remedy)?;
+
+        // An agent of 0.8.0 restores any snapshot, and refuses this parameter.
+        if client.agent.text("/v1/openapi.json").await?.contains("allow_inexact") {
+            path.push_str("&allow_inexact=true");
+        }
+    }
+
+    let response = open(client, &path, Some(upload)).await?;
+    let report = follow_restore(client, response, dry_run).await?;
+    if let Some(scope) = &report.from_scope {
+        let notice = "which differs from that of this agent";
+        drop(writeln!(io::stderr(), "pogo: the snapshot is from the scope {scope:?}, {notice}"));
+    }
+    client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
+
+    let mut errors = failures(&report, overwrite);
+    if summary.during_restore && ids.is_empty() {
+        errors.push(PARTIAL_FILE.to_owned());
+    }
+    if errors.is_empty() {
+        return Ok(Answered::Done);
+    }
+
+    drop(writeln!(io::stderr(), "pogo: {}", errors.join("\npogo: ")));
+    Ok(Answered::Refused)
+}
+
+/// Refuses a snapshot that is not exact for `reason`. Only warns if the flag or the waiver allows it.
+fn check_inexact(reason: &str, is_allowed: bool, remedy: &str) -> Result<(), ClientError> {
+    let problem = format!(
+        "the snapshot is not exact, so it can lack acknowledged writes, and lose or repeat messages between entities: {}",
+        printable(reason)
+    );
+    if is_allowed || Waiver::Loss.is_given() {
+        drop(writeln!(io::stderr(), "pogo: warning: {problem}"));
+        return Ok(());
+    }
+
+    let error = format!("{problem}; {remedy}, or add --allow-inexact");
+    Err(ClientError::Refused { error, code: "inexact".to_owned() })
 }
 
 async fn abandon(client: &Client) -> Result<(), ClientError> {
@@ -264,21 +319,20 @@ fn unsupported(flag: &str, code: String) -> ClientError {
 }
 
 /// Verifies a snapshot file, and reduces it to the children called `names` if there are any.
-///
-/// The summary describes the whole file.
-fn prepare_upload(file: &Path, names: &[String]) -> io::Result<(Upload, SnapshotSummary)> {
+fn prepare_upload(file: &Path, names: &[String]) -> io::Result<Verified> {
     let mut source = read(file)?;
     let snapshot = SnapshotFile::open(&mut source)?;
     let summary = snapshot.summary();
+    let why_inexact = snapshot.known_inexactness().map(str::to_owned);
 
     if !names.is_empty() {
         let mut selected = Spool::new(&env::temp_dir());
         select(snapshot, names).map_err(io::Error::other)?.write_to(&mut selected)?;
-        return Ok((upload(selected)?, summary));
+        return Ok(Verified { upload: upload(selected)?, summary, why_inexact });
     }
 
     drop(snapshot);
-    Ok((upload(source)?, summary))
+    Ok(Verified { upload: upload(source)?, summary, why_inexact })
 }
 
 fn upload(mut source: Spool) -> io::Result<Upload> {
@@ -311,8 +365,9 @@ fn select<R>(snapshot: SnapshotFile<R>, names: &[String]) -> Result<SnapshotFile
     })
 }
 
-async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
-    let mut response = with_progress(open(client, "/v1/snapshot", None)).await?;
+async fn save(client: &Client, file: &Path, allows_inexact: bool) -> Result<(), ClientError> {
+    // This command judges the file itself, because an agent of 0.8.0 sends any snapshot.
+    let mut response = with_progress(open(client, "/v1/snapshot?allow_inexact=true", None)).await?;
 
     let is_stdout = file == Path::new("-");
     // The temporary directory may be small, or in memory.
@@ -337,11 +392,9 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
     let summary = snapshot.summary();
     let scope = snapshot.scope().map(str::to_owned);
     if let Some(reason) = snapshot.why_inexact() {
-        drop(writeln!(
-            io::stderr(),
-            "pogo: warning: the snapshot is not exact, so a restore can lose or repeat messages between entities: {}",
-            printable(reason)
-        ));
+        let remedy =
+            "nothing was written: save again when that has changed or through another member";
+        check_inexact(reason, allows_inexact, remedy)?;
     }
 
     let previous = if is_stdout { Ok(None) } else { keep_earlier(file, &snapshot) };
@@ -380,17 +433,7 @@ async fn open(
     upload: Option<Upload>,
 ) -> Result<Incoming, ClientError> {
     client.agent.text("/readyz").await?;
-    match client.agent.open_within(TIMEOUT, path, upload).await {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            let error = "this agent does not support snapshots: use one of version 0.2.0 or later";
-            Err(ClientError::Refused { error: error.to_owned(), code })
-        }
-        Err(ClientError::Refused { code, .. }) if code == "bad_query" => {
-            let option = NEWER_OPTIONS.into_iter().find(|option| path.contains(option));
-            Err(unsupported(&option.unwrap_or_default().replace('_', "-"), code))
-        }
-        response => response,
-    }
+    client.agent.open_within(TIMEOUT, path, upload).await
 }
 
 async fn next_part(client: &Client, response: &mut Incoming) -> Result<Option<Bytes>, ClientError> {

@@ -89,9 +89,14 @@ impl Service {
 
     /// Returns the whole response to a request for the metrics.
     pub(super) fn metrics(&self) -> String {
+        self.get("/metrics")
+    }
+
+    /// Returns the whole response to a request for `path`.
+    pub(super) fn get(&self, path: &str) -> String {
         let address = self.server.address().unwrap().to_string();
         let request =
-            format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+            format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         let mut stream = TcpStream::connect(address).unwrap();
         stream.write_all(authorized(&request).as_bytes()).unwrap();
 

@@ -108,10 +108,11 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
     }
 
     for _ in 0..2 {
-        assert!(target.expect(0, &["snapshot", "save", &file]).contains("is not exact"));
+        let saved = target.expect(0, &["snapshot", "save", &file, "--allow-inexact"]);
+        assert!(saved.contains("is not exact"), "{saved}");
     }
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
-    let partial = target.expect(1, &["snapshot", "restore", &file]);
+    let partial = target.expect(1, &["snapshot", "restore", &file, "--allow-inexact"]);
     assert!(partial.contains("FILE.previous") && is_reported(), "{partial}");
     target.expect(0, &["snapshot", "restore", &format!("{file}.previous")]);
     assert_eq!((is_reported(), target.deposit("bob", 0)), (false, 100));
@@ -123,6 +124,39 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
         assert!(target.expect(0, &["snapshot", "restore", "--abandon"]).contains(expected));
     }
     assert!(!is_reported());
+}
+
+#[test]
+fn inexact_snapshot_needs_the_flag_and_never_replaces_an_exact_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup").display().to_string();
+    let exact = Service::start(member("exact-backup", "a").kind(Account::kind(())));
+    exact.deposit("ada", 150);
+    exact.expect(0, &["snapshot", "save", &file]);
+    let backup = fs::read(&file).unwrap();
+
+    // Without a quorum, an entity on gossip can fork.
+    let url = format!("gossip://127.0.0.1:0?data={}", dir.path().join("data").display());
+    let inexact = Service::start(Supervisor::builder("bank").backend(url).kind(Account::kind(())));
+    inexact.deposit("ada", 100);
+
+    for destination in [&*file, "-"] {
+        let refusal = inexact.expect(1, &["snapshot", "save", destination]);
+        assert!(refusal.starts_with("pogo: ") && refusal.contains("can fork"), "{refusal}");
+    }
+    assert_eq!(fs::read(&file).unwrap(), backup);
+    assert!(inexact.get("/v1/snapshot").starts_with("HTTP/1.1 409"));
+
+    inexact.expect(0, &["snapshot", "save", &file, "--allow-inexact"]);
+    assert_eq!(fs::read(format!("{file}.previous")).unwrap(), backup);
+
+    let target = Service::start(member("inexact-restore", "a").kind(Account::kind(())));
+    for flags in [&[][..], &["--id", "account/ada"]] {
+        let refusal = target.expect(1, &[&["snapshot", "restore", &file], flags].concat());
+        assert!(refusal.contains("nothing was restored"), "{refusal}");
+    }
+    target.expect(0, &["snapshot", "restore", &file, "--allow-inexact"]);
+    assert_eq!(target.deposit("ada", 0), 100);
 }
 
 #[test]

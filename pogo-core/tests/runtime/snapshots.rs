@@ -172,13 +172,16 @@ async fn state_that_changes_in_the_file_after_the_check_is_not_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backend_without_dumps_saves_a_snapshot_that_is_not_exact() {
+async fn snapshot_that_is_not_exact_is_streamed_and_restored_only_on_request() {
     let mut backend = AlteredBackend::new(MemoryBackend::with_config(HubConfig::default()));
     backend.capabilities.dumps = false;
     let source = member(alone().membership(Arc::new(backend))).await;
     source.start_child(child("k", "x", &())).await.unwrap();
     reaches(&source, 1).await;
+
     let mut stream = source.stream_snapshot().await.unwrap();
+    assert!(matches!(stream.next_chunk().await, Err(SnapshotError::Inexact { .. })));
+    let mut stream = stream.allow_inexact();
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next_chunk().await.unwrap() {
         bytes.extend_from_slice(&chunk);
@@ -188,7 +191,15 @@ async fn backend_without_dumps_saves_a_snapshot_that_is_not_exact() {
     assert!(snapshot.why_inexact().unwrap().contains("cannot read all records"));
 
     let target = member(alone()).await;
-    assert_eq!(restore(&target, &snapshot, false).await, [1, 0, 0]);
+    let mut options = RestoreOptions::default();
+    for refused in [snapshot.clone(), snapshot.clone().select(|_, _| true)] {
+        let result = target.restore_snapshot(&refused, options, |_| ()).await;
+        assert!(matches!(result, Err(SnapshotError::Inexact { .. })), "{result:?}");
+    }
+    assert_eq!(target.unfinished_restore().await.unwrap(), None);
+
+    options.allow_inexact = true;
+    assert_eq!(target.restore_snapshot(&snapshot, options, |_| ()).await.unwrap().restored, 1);
     reaches(&target, 2).await;
     let exact = target.save_snapshot().await.unwrap();
     assert_eq!((exact.scope(), exact.summary().exact), (Some("test"), true));

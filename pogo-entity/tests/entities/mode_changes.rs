@@ -162,7 +162,8 @@ fn restored_entity_that_no_call_has_created_gets_the_mode_of_its_kind() {
     let kinds = || ChildKinds::default().kind(Cell::<true>::kind(()));
     let mut sim = SimCluster::over(BackendKind::Gossip, 2, 1, kinds).unwrap();
     let member = sim.supervisor("m0").unwrap();
-    let options = RestoreOptions::default();
+    let mut options = RestoreOptions::default();
+    options.allow_inexact = true;
     let restore = async move { member.restore_snapshot(&snapshot, options, |_| ()).await };
     sim.block_on(restore).unwrap().unwrap();
 

@@ -45,6 +45,7 @@ fn save(sim: &mut SimCluster, member: Supervisor<()>, id: &str) -> ClusterSnapsh
 fn overwrite(sim: &mut SimCluster, member: Supervisor<()>, snapshot: ClusterSnapshot) {
     let mut options = RestoreOptions::default();
     options.overwrite = true;
+    options.allow_inexact = true;
     let restore = async move { member.restore_snapshot(&snapshot, options, |_| ()).await };
     assert_eq!(sim.block_on(restore).unwrap().unwrap().restored, 1);
 }

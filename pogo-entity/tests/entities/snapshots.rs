@@ -34,6 +34,8 @@ pub(crate) fn restore(
     let member = sim.supervisor("m0").unwrap();
     let snapshot = snapshot.clone();
     let mut options = RestoreOptions::default();
+    // On gossip without a quorum, no snapshot of entities is exact.
+    options.allow_inexact = true;
     set(&mut options);
     let restore = async move { member.restore_snapshot(&snapshot, options, |_| ()).await };
     sim.block_on(restore).unwrap().unwrap()

@@ -106,7 +106,7 @@ GET    /v1/specs                              list the specs of all children
 GET    /v1/export?kind=K&prefix=P             stream the names and states of entities (needs full access)
 GET    /v1/snapshot                           save specs, state, cordons and the fencing epoch
 POST   /v1/snapshot?revive=false              restore a snapshot and stream the progress;
-                                              also takes allow_pending and dry_run
+                                              also takes allow_pending, allow_inexact and dry_run
 POST   /v1/snapshot/abandon                   give up an unfinished restore
 POST   /v1/snapshot/accept-loss               accept a loss of data in the store
 GET    /v1/count                              count children and time the listing

@@ -15,6 +15,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use pogo_core::runtime::{RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, Stopped};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
 
@@ -29,23 +30,39 @@ use crate::{
 
 const MEDIA_TYPE: &str = "application/octet-stream";
 
+#[derive(Debug, Deserialize)]
+pub(crate) struct SaveQuery {
+    #[serde(default)]
+    allow_inexact: bool,
+}
+
 /// Streams a snapshot. It needs full access, because it contains the children's state. An error after the status has
 /// been sent breaks the connection, which leaves the file without its checksum.
 pub(crate) async fn save(
     State(api): State<Interface>,
     Extension(access): Extension<Access>,
+    QueryParams(query): QueryParams<SaveQuery>,
 ) -> Result<Response, ApiError> {
     if access != Access::All {
         return Err(ApiError::read_only());
     }
-    let snapshot = api.supervisor()?.stream_snapshot().await?;
-    let chunks = stream::try_unfold(snapshot, |mut snapshot| async move {
+
+    let mut snapshot = api.supervisor()?.stream_snapshot().await?;
+    if query.allow_inexact {
+        snapshot = snapshot.allow_inexact();
+    }
+
+    // A refusal must be in the status, so that the client does not overwrite its file.
+    let first = snapshot.next_chunk().await?;
+    let rest = stream::try_unfold(snapshot, |mut snapshot| async move {
         let chunk = snapshot.next_chunk().await;
         if let Err(error) = &chunk {
             tracing::warn!(target: LOG, %error, "failed to save a snapshot");
         }
         chunk.map(|chunk| chunk.map(|chunk| (chunk, snapshot)))
     });
+
+    let chunks = stream::iter(first.map(Ok)).chain(rest);
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(chunks)).into_response())
 }
 
@@ -132,6 +149,7 @@ impl From<SnapshotError> for ApiError {
         let (status, code) = match &error {
             SnapshotError::CannotRun { .. } => (StatusCode::CONFLICT, "cannot_run"),
             SnapshotError::OtherSnapshot { .. } => (StatusCode::CONFLICT, "other_snapshot"),
+            SnapshotError::Inexact { .. } => (StatusCode::CONFLICT, "inexact"),
             SnapshotError::NotOverwritten { .. } => (StatusCode::CONFLICT, "not_overwritten"),
             SnapshotError::Backend(_)
             | SnapshotError::File { .. }

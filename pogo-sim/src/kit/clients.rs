@@ -358,7 +358,9 @@ impl Client {
             ) {
                 (0, ..) | (1, _, None) => snapshot = member.save_snapshot().await.ok(),
                 (1, _, Some(saved)) => {
-                    drop(member.restore_snapshot(saved, RestoreOptions::default(), |_| {}).await);
+                    let mut options = RestoreOptions::default();
+                    options.allow_inexact = true;
+                    drop(member.restore_snapshot(saved, options, |_| {}).await);
                 }
                 (2, Some(child), _) => {
                     drop(member.restart_child(&sharding::placed_child(&member, child)).await);

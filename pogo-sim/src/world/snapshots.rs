@@ -64,6 +64,7 @@ impl World {
         let current = (Rc::clone(&snapshot), revive);
         options.revive = revive;
         options.allow_pending = true;
+        options.allow_inexact = true;
         let restore = async move |member: Supervisor<()>| {
             member.restore_snapshot(&snapshot, options, |_| {}).await
         };

@@ -133,7 +133,7 @@ impl Load {
 }
 
 pub(crate) async fn save(member: &Supervisor) -> Vec<u8> {
-    let mut stream = member.stream_snapshot().await.unwrap();
+    let mut stream = member.stream_snapshot().await.unwrap().allow_inexact();
     let mut file = Vec::new();
     while let Some(chunk) = stream.next_chunk().await.unwrap() {
         file.extend_from_slice(&chunk);

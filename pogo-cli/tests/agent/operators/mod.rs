@@ -168,8 +168,8 @@ impl Operator {
             Action::Cordon(other) => format!("cordon m{}", self.others[other]),
             Action::Uncordon(other) => format!("uncordon m{}", self.others[other]),
             Action::Drain(other) => format!("drain m{} --wait", self.others[other]),
-            Action::Save => "snapshot save backup".to_owned(),
-            Action::Restore => "snapshot restore backup --revive".to_owned(),
+            Action::Save => "snapshot save backup --allow-inexact".to_owned(),
+            Action::Restore => "snapshot restore backup --revive --allow-inexact".to_owned(),
         }
     }
 

@@ -72,7 +72,12 @@ fn run(cluster: &Cluster, at: usize, arguments: &str) -> Output {
 /// Saves snapshots through member `at` until one is exact.
 fn save_exactly(cluster: &Cluster, at: usize, path: &Path) {
     eventually("a snapshot is exact", WITHIN, || {
-        let output = run(cluster, at, &format!("snapshot save {} --json", path.display()));
+        let save = format!("snapshot save {} --json", path.display());
+        let output = cluster.pogo(at, &save).wait_with_output().unwrap();
+        if !output.status.success() {
+            return Err(output);
+        }
+
         let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
         if summary["exact"] == true { Ok(()) } else { Err(output) }
     });

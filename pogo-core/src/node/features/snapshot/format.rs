@@ -24,6 +24,8 @@ pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
 pub(crate) const VERSION: &[u8] = b"1\n";
 /// A file with rows has its own version, because a reader of version 1 would skip them silently.
 pub(crate) const VERSION_WITH_ROWS: &[u8] = b"2\n";
+/// The reason of a file that does not record whether it is exact. A selection of such a file stores this text, so it must not change.
+const UNRECORDED: &str = "a member of 0.5.0 or earlier has saved it";
 
 /// A backend-independent copy of one scope: specs, child state, alarms, marks of stopped and finished
 /// children, sharded entities, declared sets, cordons and the fencing epoch.
@@ -244,8 +246,12 @@ impl ClusterSnapshot {
 
     /// Returns why the records are not those of one instant, or `None` if the snapshot is exact.
     pub fn why_inexact(&self) -> Option<&str> {
-        const OLDER: &str = "a member of 0.5.0 or earlier has saved it";
-        self.origin.as_ref().map_or(Some(OLDER), |it| it.why_inexact.as_deref())
+        self.origin.as_ref().map_or(Some(UNRECORDED), |origin| origin.why_inexact.as_deref())
+    }
+
+    /// Like [`why_inexact`](Self::why_inexact), but `None` if the file does not record whether it is exact.
+    pub(crate) fn known_inexactness(&self) -> Option<&str> {
+        self.why_inexact().filter(|reason| *reason != UNRECORDED)
     }
 }
 
@@ -300,6 +306,7 @@ mod tests {
     fn origin_follows_what_earlier_releases_read() {
         let older = ClusterSnapshot::from_bytes(&file(VERSION)).unwrap();
         assert_eq!((older.scope(), older.summary().exact), (None, false));
+        assert_eq!(older.known_inexactness(), None);
         let origin = Origin { scope: Some("s".to_owned()), why_inexact: None };
         let bytes = ClusterSnapshot { origin: Some(origin), ..older }.to_bytes();
         let without_checksum = |bytes: &[u8]| bytes.split_last_chunk::<8>().unwrap().0.to_vec();

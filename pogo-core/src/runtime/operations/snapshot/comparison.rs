@@ -25,11 +25,16 @@ impl<R> SnapshotFile<R> {
     /// * has at most half of the entities of one kind, sharded or not, and the difference is at least ten entities or a tenth of
     ///   all children;
     /// * has more missing checkpoints;
+    /// * is not exact, but `earlier` is;
     /// * is exact, and was saved while more children had a fork;
     /// * was saved during a restore, unless `earlier` was too and has no more children.
     pub fn loss_since<E>(&self, earlier: &SnapshotFile<E>) -> Option<String> {
         if let Some(reason) = recorded_loss(&self.summary(), &earlier.summary()) {
             return Some(reason.to_owned());
+        }
+
+        if self.why_inexact().is_some() && earlier.why_inexact().is_none() {
+            return Some("the new snapshot is not exact, but the existing one is".to_owned());
         }
 
         // The fork may have the state that the earlier backup has. Without an exact save, forks are a normal result of a partition.

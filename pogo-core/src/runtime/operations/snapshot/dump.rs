@@ -37,13 +37,12 @@ const SPOOL_ABOVE: usize = 16 << 20;
 
 /// The children and rows of a complete dump.
 pub(super) struct Dump {
-    plan: DumpPlan,
     spool: Spool,
     batches: VecDeque<Vec<DumpedChild>>,
     rows: DumpedRows,
     /// The number of children.
     pub(super) count: usize,
-    /// Why the children that have been returned are not exact, if there is a reason.
+    /// Why the children are not exact, if there is a reason.
     pub(super) obstacle: Option<String>,
 }
 
@@ -116,7 +115,9 @@ impl Dump {
             let plan = member.read(|node| node.dump_plan()).await?;
             match Pages::read(member, plan, may_spool).await {
                 Ok(pages) if pages.rows.covers(&member.stored_homes().await?) => {
-                    return Ok(Ok(pages.finish(plan, outline)));
+                    let mut dump = pages.finish(outline);
+                    dump.obstacle = dump.find_obstacle(plan).await?;
+                    return Ok(Ok(dump));
                 }
                 Ok(_) | Err(Failure::Transient(_)) if attempt < ATTEMPTS => attempt += 1,
                 Ok(_) => return Ok(Err("the backend's dump has no rows".to_owned())),
@@ -145,21 +146,37 @@ impl Dump {
 
     /// Returns the next children in the order of their ids, or `None` at the end. It is cancel safe.
     pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<SavedChild>>, SnapshotError> {
-        let Some(batch) = self.batches.front() else { return Ok(None) };
+        let Some(batch) = self.batches.front().cloned() else { return Ok(None) };
+        let children = self.load(batch).await?;
+
+        self.batches.pop_front();
+        Ok(Some(children))
+    }
+
+    /// Examines all children before the first one is returned, so that a caller can refuse the save before it writes a file.
+    async fn find_obstacle(&mut self, plan: DumpPlan) -> Result<Option<String>, SnapshotError> {
+        // Only a store has states that are not in memory, and it has no obstacles.
+        if plan.has_store {
+            return Ok(None);
+        }
+
+        for batch in self.batches.clone() {
+            let children = self.load(batch).await?;
+            if let Some(obstacle) = children.iter().find_map(|child| plan.obstacle(child)) {
+                return Ok(Some(obstacle));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn load(&mut self, batch: Vec<DumpedChild>) -> Result<Vec<SavedChild>, SnapshotError> {
         let states = self.spool.load(batch.iter().map(|child| child.state.clone()).collect()).await;
         let states = states.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
 
-        let batch = self.batches.pop_front().into_iter().flatten().zip(states);
-        let children: Vec<_> = batch
-            .filter_map(|(child, state)| {
-                SavedChild::new(child.id, Stored { state, spec: Some(child.spec) })
-            })
-            .collect();
-
-        if self.obstacle.is_none() {
-            self.obstacle = children.iter().find_map(|child| self.plan.obstacle(child));
-        }
-        Ok(Some(children))
+        let children = batch.into_iter().zip(states).filter_map(|(child, state)| {
+            SavedChild::new(child.id, Stored { state, spec: Some(child.spec) })
+        });
+        Ok(children.collect())
     }
 }
 
@@ -242,7 +259,7 @@ impl Pages {
         found.map(|(id, _)| id)
     }
 
-    fn finish(mut self, plan: DumpPlan, outline: &mut ClusterSnapshot) -> Dump {
+    fn finish(mut self, outline: &mut ClusterSnapshot) -> Dump {
         if self.has_marker || self.has_loss {
             outline.coverage = Coverage::DuringRestore;
         }
@@ -254,14 +271,7 @@ impl Pages {
         let children: Vec<_> = self.specs.into_iter().map(child).collect();
         let batches = batches(&children, |child| child.state.is_some());
         let batches = batches.into_iter().map(Vec::from).collect();
-        Dump {
-            plan,
-            spool: self.spool,
-            batches,
-            rows: self.rows,
-            count: children.len(),
-            obstacle: None,
-        }
+        Dump { spool: self.spool, batches, rows: self.rows, count: children.len(), obstacle: None }
     }
 }
 

@@ -214,6 +214,12 @@ impl<R> SnapshotFile<R> {
     pub fn why_inexact(&self) -> Option<&str> {
         self.outline.why_inexact()
     }
+
+    /// Returns the reason if a restore needs [`allow_inexact`](crate::runtime::RestoreOptions::allow_inexact). Unlike
+    /// [`why_inexact`](Self::why_inexact), it is `None` for a file that does not record whether it is exact.
+    pub fn known_inexactness(&self) -> Option<&str> {
+        self.outline.known_inexactness()
+    }
 }
 
 /// Prints only the summary, because the records may contain secrets.

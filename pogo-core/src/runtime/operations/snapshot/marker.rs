@@ -48,6 +48,7 @@ impl UnfinishedRestore {
             ("overwrite", options.overwrite),
             ("paused", options.paused),
             ("other-scope", options.other_scope),
+            ("allow-inexact", options.allow_inexact),
         ];
         let set = flags.into_iter().filter(|(_, is_set)| *is_set);
 

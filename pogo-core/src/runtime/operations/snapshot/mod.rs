@@ -34,6 +34,7 @@ pub(in crate::runtime) mod replacement;
 use std::io;
 
 use crate::{
+    backend::Waiver,
     id::ChildId,
     membership::MembershipError,
     runtime::{error::Stopped, handle::access::AccessError},
@@ -102,6 +103,23 @@ pub enum SnapshotError {
         /// The unfinished restore.
         unfinished: marker::UnfinishedRestore,
     },
+    /// The snapshot is not [exact](crate::runtime::ClusterSnapshot::why_inexact), and the caller has not allowed that.
+    /// Nothing was saved or restored.
+    #[error(
+        "the snapshot is refused, because it is not exact: {reason}; it can lack acknowledged writes, and lose or repeat messages \
+         between entities; to accept that, use the option `allow_inexact`, or set POGO_ACCEPT_LOSS=yes on the member"
+    )]
+    #[non_exhaustive]
+    Inexact {
+        /// Why the snapshot is not exact.
+        reason: String,
+    },
+}
+
+/// Refuses a snapshot that has a reason not to be exact, unless the caller or the operator allows it.
+fn check_exact(why_inexact: Option<&str>, is_allowed: bool) -> Result<(), SnapshotError> {
+    let reason = why_inexact.filter(|_| !is_allowed && !Waiver::Loss.is_given());
+    reason.map_or(Ok(()), |reason| Err(SnapshotError::Inexact { reason: reason.to_owned() }))
 }
 
 impl From<AccessError> for SnapshotError {

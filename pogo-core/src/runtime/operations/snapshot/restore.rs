@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    SnapshotError,
+    SnapshotError, check_exact,
     file::{IndexedChild, SnapshotFile},
     marker::{UnfinishedRestore, continued_restore},
     merge::{FirstPass, Merge},
@@ -59,6 +59,9 @@ pub struct RestoreOptions {
     pub paused: bool,
     /// Accepts entities from another scope, although no member of this one runs their kinds.
     pub other_scope: bool,
+    /// Accepts a snapshot that is not [exact](ClusterSnapshot::why_inexact). `POGO_ACCEPT_LOSS=yes` implies this option. A
+    /// file that does not record whether it is exact does not need it.
+    pub allow_inexact: bool,
 }
 
 /// The progress or result of a restore. Stopped and finished children count too.
@@ -191,7 +194,7 @@ impl<B> Supervisor<B> {
     /// # Errors
     /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
     /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope).
-    /// [`SnapshotError::NoQuorum`] and [`SnapshotError::OtherSnapshot`] change nothing either.
+    /// [`SnapshotError::Inexact`], [`SnapshotError::NoQuorum`] and [`SnapshotError::OtherSnapshot`] change nothing either.
     /// After other errors, repeat the call to finish the restore.
     ///
     /// # Cancel safety
@@ -258,6 +261,8 @@ async fn restore(
     } else {
         None
     };
+    check_exact(outline.known_inexactness(), options.allow_inexact)?;
+
     let is_continued = earlier.is_some();
     let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);
 

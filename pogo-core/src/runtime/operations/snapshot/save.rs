@@ -27,7 +27,8 @@ impl<B> Supervisor<B> {
     /// Children keep running. The snapshot is *exact*: it has all records as of one instant, so a restore neither loses nor
     /// repeats a message between entities. If the backend cannot provide that, the children are read one after another, and
     /// [`why_inexact`](ClusterSnapshot::why_inexact) returns the reason. It also does if entities can fork, or if a restore is
-    /// [unfinished](Self::unfinished_restore), or after a [loss of data](Self::data_losses).
+    /// [unfinished](Self::unfinished_restore), or after a [loss of data](Self::data_losses). The restore of such a snapshot needs
+    /// [`allow_inexact`](crate::runtime::RestoreOptions::allow_inexact).
     ///
     /// To include the state that children hand over when they stop, shut down all other members
     /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
@@ -87,11 +88,14 @@ pub(super) fn set_origin(
     snapshot: &mut ClusterSnapshot,
     why_inexact: Option<String>,
 ) {
-    let is_partial = snapshot.coverage == Coverage::DuringRestore;
-    let why_inexact = is_partial.then(|| DURING_RESTORE.to_owned()).or(why_inexact);
-
+    let why_inexact = why_partial(snapshot).map(str::to_owned).or(why_inexact);
     let scope = member.scope().map(|scope| scope.as_str().to_owned());
     snapshot.origin = Some(Origin { scope, why_inexact });
+}
+
+/// Returns why the snapshot may lack children. This reason takes precedence over any other.
+pub(super) fn why_partial(snapshot: &ClusterSnapshot) -> Option<&'static str> {
+    (snapshot.coverage == Coverage::DuringRestore).then_some(DURING_RESTORE)
 }
 
 /// Returns a snapshot that has only the alarms and the number of running children.

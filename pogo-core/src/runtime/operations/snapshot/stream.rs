@@ -8,10 +8,10 @@ use std::{collections::VecDeque, fmt};
 use bytes::Bytes;
 
 use super::{
-    BATCH, SnapshotError, batches,
+    BATCH, SnapshotError, batches, check_exact,
     codec::Encoder,
     dump::Dump,
-    save::{add_alarms, list_children, new_outline, read_epoch, set_origin},
+    save::{add_alarms, list_children, new_outline, read_epoch, set_origin, why_partial},
 };
 use crate::{
     id::ChildId,
@@ -34,6 +34,7 @@ pub struct SnapshotStream {
     children: Children,
     /// `None` after the last chunk.
     encoder: Option<Encoder>,
+    allows_inexact: bool,
 }
 
 /// The children that have not been returned.
@@ -58,6 +59,9 @@ struct ListedChild {
 impl<B> Supervisor<B> {
     /// Saves the same content as [`save_snapshot`](Self::save_snapshot), and returns its file in chunks. Memory use
     /// grows with the number of children, but not with the size of their states or the number of sharded entities.
+    ///
+    /// If the snapshot is not exact, the stream fails before its first chunk, so that it cannot replace an exact backup.
+    /// [`SnapshotStream::allow_inexact`] changes that.
     ///
     /// An exact snapshot is read completely before this method returns, so the caller may take any time to fetch its chunks.
     /// On a store, states beyond 16 MiB and rows beyond 1 MiB wait in private files in the temporary directory.
@@ -92,6 +96,7 @@ impl<B> Supervisor<B> {
             count: Some(count),
             children,
             encoder: Some(encoder),
+            allows_inexact: false,
         })
     }
 }
@@ -122,17 +127,36 @@ async fn list_stored_children(
 }
 
 impl SnapshotStream {
+    /// Returns why the snapshot is not exact, like [`ClusterSnapshot::why_inexact`].
+    pub fn why_inexact(&self) -> Option<&str> {
+        why_partial(&self.outline).or(match &self.children {
+            Children::Dumped(dump) => dump.obstacle.as_deref(),
+            Children::Listed { reason, .. } => Some(reason.as_str()),
+        })
+    }
+
+    /// Lets the stream return a snapshot that is not exact. `POGO_ACCEPT_LOSS=yes` has the same effect.
+    #[must_use]
+    pub const fn allow_inexact(mut self) -> Self {
+        self.allows_inexact = true;
+        self
+    }
+
     /// Returns the next part of the file, or `None` at its end. The last part has the checksum, so an unfinished file
     /// cannot be restored.
     ///
     /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s. A save that is not
+    /// Returns [`SnapshotError::Inexact`] instead of the first chunk if the snapshot is not exact, unless that is
+    /// [allowed](Self::allow_inexact).
+    ///
+    /// Returns another error if the supervisor has stopped, or if a read keeps failing for 30 s. A save that is not
     /// exact also fails if the fencing epoch has changed, or if the backend no longer has any record of a child that existed
     /// when the save began. Begin a new save in those cases.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        check_exact(self.why_inexact(), self.allows_inexact)?;
         let Some(encoder) = &mut self.encoder else { return Ok(None) };
 
         if let Some(count) = self.count {
