@@ -1,6 +1,6 @@
 //! The first two bytes of a stream between members, which select the service.
 //!
-//! Version 0.2.0 introduced them as the length of a log request. No log request is shorter than three bytes, so the
+//! For logs, they are the length of the request. No log request is shorter than three bytes, so the
 //! values 0 to 2 select other services.
 
 use std::io;

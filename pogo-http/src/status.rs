@@ -14,12 +14,10 @@ use pogo_core::{
     shell::Advice,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::{
     Interface,
     auth::Access,
-    display,
     error::ApiError,
     folding::Roles,
     restore_status::RestoreStatus,
@@ -330,30 +328,15 @@ fn status_name(child: &ChildInfo) -> &'static str {
 
 /// Returns why a child is unhealthy, or `None` if it is not.
 ///
-/// Unlike [`ChildInfo::unhealthy`], this covers a running child that keeps failing. It also covers
-/// monitors and schedules on 0.1.0 members, which publish only an application status.
+/// Unlike [`ChildInfo::unhealthy`], this covers a running child that keeps failing.
 pub fn unhealthy(child: &ChildInfo) -> Option<String> {
     if child.unhealthy.is_some() {
         return child.unhealthy.clone();
     }
-    if child.status == Status::Running && child.failed_recently && child.restarts > 1 {
-        let restarts = child.restarts;
-        return Some(format!("it has failed {restarts} times and was restarted only recently"));
-    }
-    let app_status = child.app_status.as_ref().filter(|_| child.status == Status::Running)?;
-    let status = || app_status.decode::<Value>().ok();
-    match child.kind.as_str() {
-        "service_monitor" => {
-            (!status()?.get("up")?.as_bool()?).then(|| display::app_status(app_status))
-        }
-        "command" => {
-            // Schedules that report their own health also publish the field `schedule`.
-            let status = status().filter(|it| it.get("schedule").is_none())?;
-            let outcome = status.pointer("/last/outcome")?.as_str()?;
-            (outcome != "ok").then(|| format!("the last run failed: {outcome}"))
-        }
-        _ => None,
-    }
+
+    let restarts = child.restarts;
+    let keeps_failing = child.status == Status::Running && child.failed_recently && restarts > 1;
+    keeps_failing.then(|| format!("it has failed {restarts} times and was restarted only recently"))
 }
 
 /// Returns whether a child is running and able to do its work, as deploys and the status of services require. The health
@@ -460,7 +443,7 @@ pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failur
 #[cfg(test)]
 mod tests {
     use pogo_core::runtime::internal::entity_metrics::LARGE_STATE_REASON;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -530,9 +513,6 @@ mod tests {
             (pending("no-member-available"), "uncordon"),
             (json!({"kind": "relay", "status": returning}), "`cx.spawn` or `Builder::isolate`"),
             (json!({"kind": "command", "status": returning}), "foreground"),
-            // The application status of 0.1.0 members.
-            (json!({"kind": "service_monitor", "finding": {"up": false}}), "DOWN"),
-            (json!({"kind": "command", "finding": {"last": {"outcome": "exit 3"}}}), "exit 3"),
         ] {
             assert!(problem(&child(&fields)).is_some_and(|it| it.contains(reason)), "{fields}");
         }

@@ -22,7 +22,7 @@ use super::{
     api::{Client, POLL_INTERVAL, path_of},
     app_status, display, folded_list, groups,
     options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs},
-    outcome::{Answered, ClientError, is_absent, is_unknown_outcome},
+    outcome::{Answered, ClientError, is_absent},
     paging::Paging,
     queries::{ending, find, read_spec},
     rollout::verifier::Verifier,
@@ -138,14 +138,6 @@ impl Outcome {
         self.id.as_str().map_or_else(|| self.id.to_string(), str::to_owned)
     }
 
-    /// Corrects the result from a 0.1.0 agent, which reports an unknown outcome as `refused`.
-    fn normalized(mut self) -> Self {
-        if self.code.as_deref().is_some_and(is_unknown_outcome) {
-            "unknown".clone_into(&mut self.result);
-        }
-        self
-    }
-
     fn has_failed(&self) -> bool {
         matches!(self.result.as_str(), "refused" | "unknown")
     }
@@ -181,8 +173,7 @@ pub(super) async fn start(
     let file = start.file.as_deref().unwrap_or_else(|| Path::new("-"));
     let mut outcomes: Vec<Outcome> = Vec::new();
     for body in bodies.map_err(|reason| in_file(file, reason))? {
-        let batch = client.agent.request_batch::<Outcome>(&path, body).await?;
-        outcomes.extend(batch.into_iter().map(Outcome::normalized));
+        outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
     }
     warn_of_kinds(client, &specs).await;
 
@@ -411,13 +402,12 @@ mod tests {
 
     #[test]
     fn unknown_outcome_fails_but_is_not_shown_as_refused() {
-        for result in ["unknown", "refused"] {
-            let body =
-                json!({"id": "a", "result": result, "code": "unknown_outcome", "error": "timeout"});
-            let outcome = serde_json::from_value::<Outcome>(body).unwrap().normalized();
-            assert!(outcome.has_failed());
-            assert_eq!(outcome.to_text(), "a was not confirmed: timeout\n");
-        }
+        let body =
+            json!({"id": "a", "result": "unknown", "code": "unknown_outcome", "error": "timeout"});
+        let outcome = serde_json::from_value::<Outcome>(body).unwrap();
+
+        assert!(outcome.has_failed());
+        assert_eq!(outcome.to_text(), "a was not confirmed: timeout\n");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::{
     api::{Client, POLL_INTERVAL, path_of},
     display, groups,
     options::Target,
-    outcome::{Answered, ClientError, each, is_absent, is_unknown_route},
+    outcome::{Answered, ClientError, each, is_absent},
     printing::note,
     queries::find,
     rollout::verifier::Verifier,
@@ -223,13 +223,5 @@ async fn send(client: &Client, action: Action, id: &str) -> Result<Value, Client
         return client.agent.request(Method::DELETE, &path, None).await;
     }
 
-    match client.agent.request(Method::POST, &format!("{path}/{name}"), None).await {
-        Err(ClientError::Refused { error, code })
-            if code == "not_found" && is_unknown_route(&error) =>
-        {
-            let error = format!("the agent does not support `{name}`: upgrade every member first");
-            Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })
-        }
-        result => result,
-    }
+    client.agent.request(Method::POST, &format!("{path}/{name}"), None).await
 }

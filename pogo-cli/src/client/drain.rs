@@ -27,23 +27,17 @@ struct Done {
     children: Option<Drained>,
 }
 
-/// The children affected by a completed drain. Older agents send only the first three fields.
+/// The children affected by a completed drain.
 #[derive(Debug, Serialize, Deserialize)]
 struct Drained {
     moved: Vec<String>,
     stopped: Vec<String>,
     left_behind: Vec<String>,
-    #[serde(default)]
     state_lost: Vec<String>,
-    #[serde(default)]
     interrupted: Vec<String>,
-    #[serde(default)]
     aborted: Vec<String>,
-    #[serde(default)]
     not_ready: Vec<String>,
-    #[serde(default)]
     overridden: Vec<(String, StopDelay)>,
-    #[serde(default)]
     omitted: usize,
 }
 
@@ -83,7 +77,7 @@ pub(super) async fn drain(
         done.children = Some(published_result(client, process).await?);
     }
 
-    client.show(&done, |done| to_text(done, awaited.is_some()))?;
+    client.show(&done, to_text)?;
     let has_failed = done.children.as_ref().is_some_and(Drained::has_failed);
     Ok(if has_failed { Answered::LeftChildrenBehind } else { Answered::Done })
 }
@@ -127,16 +121,10 @@ async fn published_result(client: &Client, process: &MemberId) -> Result<Drained
     }
 }
 
-fn to_text(done: &Done, waited: bool) -> String {
+fn to_text(done: &Done) -> String {
     let member = printable(&done.member);
     let Some(children) = &done.children else {
-        return if waited {
-            format!(
-                "{member} has drained and left; its result is unknown, because it or this agent runs an older release\n"
-            )
-        } else {
-            format!("{member} was asked to drain\n")
-        };
+        return format!("{member} was asked to drain\n");
     };
 
     let mut text = if children.has_failed() {
@@ -180,9 +168,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drain_output_lists_lost_state_and_accepts_older_agents() {
-        let mut response = serde_json::json!({"member": "a", "result": "drained", "moved": ["x"], "stopped": [], "left_behind": []});
-        let render = |response| to_text(&serde_json::from_value(response).unwrap(), false);
+    fn drain_output_lists_what_has_gone_wrong() {
+        let mut response = serde_json::json!({"member": "a", "result": "drained", "moved": ["x"], "stopped": [], "left_behind": [],
+            "state_lost": [], "interrupted": [], "aborted": [], "not_ready": [], "overridden": [], "omitted": 0});
+        let render = |response| to_text(&serde_json::from_value(response).unwrap());
         assert!(render(response.clone()).contains("1 moved"));
         response["interrupted"] = serde_json::json!(["y"]);
         assert!(render(response.clone()).ends_with("busy at the timeout)\n        y\n"));

@@ -92,13 +92,7 @@ async fn open(client: &Client, args: &ExportArgs) -> Result<Incoming, ClientErro
     client.agent.text("/v1/members").await?;
     let prefix = exact_name(args.prefix.as_deref().unwrap_or_default());
     let path = format!("/v1/export?kind={}&prefix={}", segment(&args.kind), segment(&prefix));
-    match client.agent.open(&path).await {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            let error = "this agent does not support exports: use one of version 0.5.0 or later";
-            Err(ClientError::Refused { error: error.to_owned(), code })
-        }
-        response => response,
-    }
+    client.agent.open(&path).await
 }
 
 /// Prints the complete lines of `response`. Returns the reason if it ends before its last line.

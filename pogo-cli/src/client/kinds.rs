@@ -38,14 +38,7 @@ pub(crate) struct KindsArgs {
 
 pub(crate) async fn run(args: KindsArgs) -> Result<Answered, ClientError> {
     let client = Client::of(&args.target)?;
-    let mut all: Kinds = match client.agent.request(Method::GET, "/v1/kinds", None).await {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            let error = "there is no list of kinds at this address: check --http, or upgrade the \
-                         member if it is older than 0.5.0";
-            return Err(ClientError::Refused { error: error.to_owned(), code });
-        }
-        response => response?,
-    };
+    let mut all: Kinds = client.agent.request(Method::GET, "/v1/kinds", None).await?;
 
     if let Some(kind) = &args.kind {
         all.kinds.retain(|summary| summary.kind == *kind);

@@ -158,11 +158,6 @@ pub(super) fn is_absent(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { code, .. } if code == "not_found")
 }
 
-/// Returns whether `error` is how an agent of any release refuses a route that it does not have.
-pub(super) fn is_unknown_route(error: &str) -> bool {
-    error.starts_with("unknown path") || error.starts_with("there is no such path")
-}
-
 /// The result of a client command that ran to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -103,33 +103,14 @@ impl Paging {
     }
 
     /// Requests up to `limit` children of the range.
-    ///
-    /// Agents up to 0.4.0 refuse or ignore the parameters, so this function applies them too.
     async fn request(
         &self,
         client: &Client,
         query: &str,
         limit: Option<usize>,
     ) -> Result<Vec<ChildInfo>, ClientError> {
-        let list = async |parameters: &str| {
-            let path = format!("/v1/children{query}{parameters}");
-            client.agent.request::<Vec<ChildInfo>>(Method::GET, &path, None).await
-        };
-        let mut children = match list(&self.parameters(limit)).await {
-            Err(ClientError::Refused { code, .. })
-                if code == "bad_query" && !self.is_everything() =>
-            {
-                list("").await?
-            }
-            result => result?,
-        };
-
-        let prefix = self.prefix.as_deref().unwrap_or_default();
-        children.retain(|child| {
-            child.id.as_str().starts_with(prefix) && Some(&child.id) > self.after.as_ref()
-        });
-        children.truncate(limit.unwrap_or(usize::MAX));
-        Ok(children)
+        let path = format!("/v1/children{query}{}", self.parameters(limit));
+        client.agent.request(Method::GET, &path, None).await
     }
 
     fn parameters(&self, limit: Option<usize>) -> String {

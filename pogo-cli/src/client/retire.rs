@@ -63,17 +63,9 @@ pub(crate) async fn run(args: RetireArgs) -> Result<Answered, ClientError> {
 }
 
 fn advise(error: ClientError) -> ClientError {
-    let ClientError::Refused { error, code } = error else { return error };
-    let error = match code.as_str() {
-        "unconfirmed" => error.replace("confirm the number", "add --confirm"),
-        // Later releases also look for children, and say so.
-        "unknown_kind" if !error.ends_with("no child has that kind") => {
-            format!("{error}; to retire any other kind, use a member of a version after 0.7.0")
-        }
-        "not_found" => {
-            "this member has no sharded kinds: use one of version 0.7.0 or later".to_owned()
-        }
-        _ => error,
-    };
+    let ClientError::Refused { mut error, code } = error else { return error };
+    if code == "unconfirmed" {
+        error = error.replace("confirm the number", "add --confirm");
+    }
     ClientError::Refused { error, code }
 }

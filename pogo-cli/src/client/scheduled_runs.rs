@@ -35,7 +35,7 @@ pub(super) fn warn_of_changes<'a>(
     let ids: Vec<_> = busy.map(|(child, ..)| child.id.clone()).collect();
     if !ids.is_empty() {
         note(format_args!(
-            "the scheduled run of {} continues, unless the job needs a quorum or its member runs 0.7.0 or earlier",
+            "the scheduled run of {} continues, unless the job needs a quorum",
             names(&ids)
         ));
     }

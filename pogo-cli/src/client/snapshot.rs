@@ -279,13 +279,8 @@ fn check_inexact(reason: &str, is_allowed: bool, remedy: &str) -> Result<(), Cli
 }
 
 async fn abandon(client: &Client) -> Result<(), ClientError> {
-    let response = client.agent.request(Method::POST, "/v1/snapshot/abandon", None).await;
-    let response: Abandoned = match response {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            return Err(unsupported("abandon", code));
-        }
-        response => response?,
-    };
+    let response: Abandoned =
+        client.agent.request(Method::POST, "/v1/snapshot/abandon", None).await?;
 
     let text = if response.abandoned {
         "the restore is abandoned; keep its file, because the next save may lack children\n"
@@ -296,13 +291,8 @@ async fn abandon(client: &Client) -> Result<(), ClientError> {
 }
 
 async fn accept_loss(client: &Client) -> Result<(), ClientError> {
-    let response = client.agent.request(Method::POST, "/v1/snapshot/accept-loss", None).await;
-    let response: AcceptedLoss = match response {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            return Err(unsupported("accept-loss", code));
-        }
-        response => response?,
-    };
+    let response: AcceptedLoss =
+        client.agent.request(Method::POST, "/v1/snapshot/accept-loss", None).await?;
 
     let text = if response.accepted.is_empty() {
         "no loss is reported\n".to_owned()
@@ -310,12 +300,6 @@ async fn accept_loss(client: &Client) -> Result<(), ClientError> {
         format!("the loss is accepted for: {}\n", printable(&response.accepted.join(", ")))
     };
     client.show(&response, |_| text.clone())
-}
-
-fn unsupported(flag: &str, code: String) -> ClientError {
-    let error =
-        format!("this agent does not support --{flag}, so nothing was changed: upgrade it first");
-    ClientError::Refused { error, code }
 }
 
 /// Verifies a snapshot file, and reduces it to the children called `names` if there are any.

@@ -20,7 +20,7 @@ use super::{
     api::{Client, path_of},
     items,
     options::Target,
-    outcome::{Answered, ClientError, is_unknown_route},
+    outcome::{Answered, ClientError},
     printing::print,
     table::{preview, table},
 };
@@ -92,15 +92,14 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
     let child = path_of(&args.id)?;
 
     if args.items {
-        let listed: Vec<_> =
-            request(&client, "state --items", Method::GET, &format!("{child}/items"), None).await?;
+        let listed: Vec<_> = request(&client, Method::GET, &format!("{child}/items"), None).await?;
         client.show(&listed, |listed| items::list(listed))?;
         return Ok(Answered::Done);
     }
 
     if let Some(item) = &args.drop {
         let path = format!("{child}/items/{item}");
-        let dropped = request(&client, "state --drop", Method::DELETE, &path, None).await?;
+        let dropped = request(&client, Method::DELETE, &path, None).await?;
         client.show(&dropped, items::confirmation)?;
         return Ok(Answered::Done);
     }
@@ -109,16 +108,16 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
     if let Some(file) = &args.set {
         let state = read_state(file)
             .map_err(|error| ClientError::File { path: file.clone(), reason: error.to_string() })?;
-        let replaced = request(&client, "state --set", Method::PUT, &path, Some(state)).await?;
+        let replaced = request(&client, Method::PUT, &path, Some(state)).await?;
         client.show(&replaced, describe_replacement)?;
         return Ok(Answered::Done);
     }
 
     let state: ChildState = match &args.choose {
         Some(name) => {
-            request(&client, "state", Method::POST, &format!("{path}?choose={name}"), None).await?
+            request(&client, Method::POST, &format!("{path}?choose={name}"), None).await?
         }
-        None => request(&client, "state", Method::GET, &path, None).await?,
+        None => request(&client, Method::GET, &path, None).await?,
     };
 
     if args.bare {
@@ -152,26 +151,14 @@ fn entity_fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
 
 async fn request<T: DeserializeOwned>(
     client: &Client,
-    command: &str,
     method: Method,
     path: &str,
     body: Option<Bytes>,
 ) -> Result<T, ClientError> {
-    let result = if method == Method::GET {
+    if method == Method::GET {
         client.agent.request(method, path, body).await
     } else {
         client.agent.request_within(TIMEOUT, method, path, body).await.map(|(_, response)| response)
-    };
-
-    match result {
-        Err(ClientError::Refused { error, code })
-            if code == "method_not_allowed"
-                || (code == "not_found" && is_unknown_route(&error)) =>
-        {
-            let error = format!("the agent does not support `{command}`: upgrade it first");
-            Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })
-        }
-        result => result,
     }
 }
 

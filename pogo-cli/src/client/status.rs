@@ -15,14 +15,7 @@ use crate::text::{printable, printable_name};
 
 pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
     let client = Client::of(&target)?;
-    let status: ClusterStatus = match client.agent.request(Method::GET, "/v1/status", None).await {
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            let error = "there is no status summary at this address: check --http, or upgrade the \
-                         agent if it is older than 0.2.0";
-            return Err(ClientError::Refused { error: error.to_owned(), code });
-        }
-        response => response?,
-    };
+    let status: ClusterStatus = client.agent.request(Method::GET, "/v1/status", None).await?;
 
     client.show(&status, to_text)?;
     Ok(if status.healthy { Answered::Done } else { Answered::NeedsAttention })

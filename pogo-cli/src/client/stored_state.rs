@@ -7,7 +7,7 @@ use pogo::snapshot::ChildState;
 
 use super::{
     api::{Client, path_of},
-    outcome::{ClientError, is_unknown_route},
+    outcome::ClientError,
 };
 use crate::text::{exact_name, printable_name};
 
@@ -45,8 +45,9 @@ pub(super) async fn check_none(
 async fn has_state(client: &Client, id: &str) -> Result<bool, ClientError> {
     let path = format!("{}/state", path_of(id)?);
     let state: ChildState = match client.agent.request(Method::GET, &path, None).await {
+        // A wrong path has the same code, but says nothing about the child.
         Err(ClientError::Refused { code, error })
-            if matches!(&*code, "not_found" | "bad_id") && !is_unknown_route(&error) =>
+            if matches!(&*code, "not_found" | "bad_id") && !error.starts_with("unknown path") =>
         {
             return Ok(false);
         }

@@ -150,7 +150,7 @@ async fn obstacle(client: &Client, status: &ClusterStatus) -> Result<Option<Stri
         return Ok(Some(loss));
     }
 
-    let children = awaited_children(client).await?;
+    let children: Vec<ChildInfo> = client.agent.request(Method::GET, "/v1/awaited", None).await?;
     let exposed = exposed_replicas(&children);
     let changing = children.iter().find(|child| is_disrupted(child) && problem(child).is_none());
     let unready = changing.or_else(|| exposed.iter().copied().find(|replica| !is_ready(replica)));
@@ -175,21 +175,7 @@ async fn obstacle(client: &Client, status: &ClusterStatus) -> Result<Option<Stri
         }
     }
 
-    match client.agent.text("/readyz/rollout").await {
-        // An agent of 0.5.0 or earlier lacks this probe.
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => Ok(None),
-        result => result.map(|_| None),
-    }
-}
-
-async fn awaited_children(client: &Client) -> Result<Vec<ChildInfo>, ClientError> {
-    match client.agent.request(Method::GET, "/v1/awaited", None).await {
-        // An agent of 0.4.0 or earlier cannot tell a wake from another start.
-        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            client.agent.request(Method::GET, "/v1/children", None).await
-        }
-        result => result,
-    }
+    client.agent.text("/readyz/rollout").await.map(|_| None)
 }
 
 fn describe(child: &ChildInfo) -> String {

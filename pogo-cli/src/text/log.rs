@@ -14,15 +14,6 @@ const LEVELS: [(&str, &[&str]); 6] = [
     ("trace", &[]),
 ];
 
-/// Maps crate names, which older filters use, to the current log targets.
-const LEGACY_TARGETS: [(&str, &str); 5] = [
-    ("pogo_core", "pogo::supervisor"),
-    ("pogo_membership_gossip", "pogo::gossip"),
-    ("pogo_membership_etcd", "pogo::etcd"),
-    ("pogo_membership_libp2p", "pogo::libp2p"),
-    ("pogo_membership_redis", "pogo::redis"),
-];
-
 /// Builds the log filter from `POGO_LOG`, `RUST_LOG` or `default`, in that order of precedence.
 ///
 /// # Errors
@@ -31,7 +22,7 @@ const LEGACY_TARGETS: [(&str, &str); 5] = [
 pub fn log_filter(default: &str) -> Result<EnvFilter, String> {
     match (variable("POGO_LOG"), variable("RUST_LOG")) {
         (Some(wanted), _) => filter(&wanted),
-        (None, Some(wanted)) => Ok(EnvFilter::new(expand_legacy_targets(wanted))),
+        (None, Some(wanted)) => Ok(EnvFilter::new(wanted)),
         (None, None) => Ok(EnvFilter::new(default)),
     }
 }
@@ -39,20 +30,7 @@ pub fn log_filter(default: &str) -> Result<EnvFilter, String> {
 fn filter(wanted: &str) -> Result<EnvFilter, String> {
     let parts = wanted.split(',').map(str::trim).filter(|part| !part.is_empty());
     let parts = parts.map(directive).collect::<Result<Vec<_>, _>>()?;
-    EnvFilter::try_new(expand_legacy_targets(parts.join(","))).map_err(|error| error.to_string())
-}
-
-/// Appends a directive with the current log target for each directive that uses a crate name.
-fn expand_legacy_targets(wanted: String) -> String {
-    let named = |directive: &str| {
-        let directive = directive.trim();
-        let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-        let module = target.split("::").next()?;
-        let (_, part) = LEGACY_TARGETS.iter().find(|(former, _)| *former == module)?;
-        Some(format!(",{part}={level}"))
-    };
-    let more: String = wanted.split(',').filter_map(named).collect();
-    wanted + &more
+    EnvFilter::try_new(parts.join(",")).map_err(|error| error.to_string())
 }
 
 fn directive(part: &str) -> Result<String, String> {
@@ -101,7 +79,6 @@ mod tests {
             ("INFO", "info"),
             ("warning", "warn"),
             (" debug, hyper = Info ,", "hyper=info,debug"),
-            ("pogo_core=trace", "pogo::supervisor=trace,pogo_core=trace"),
             ("pogo::gossip=debug", "pogo::gossip=debug"),
             ("off", "off"),
         ] {

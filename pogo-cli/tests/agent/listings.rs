@@ -2,12 +2,7 @@
 
 use std::process::Output;
 
-use axum::{
-    Json, Router,
-    http::{StatusCode, Uri},
-    response::IntoResponse,
-    routing::get,
-};
+use axum::Router;
 use pogo::entity::Entity;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, runtime::Runtime};
@@ -62,27 +57,6 @@ fn page_has_the_first_children_that_match_all_filters() {
         assert_eq!((note.contains("--after=b/3"), note.is_empty()), (is_cut, !is_cut), "{note}");
     }
     assert_eq!(agent.command(&["children", "--limit", "0"]).status.code(), Some(2));
-}
-
-#[test]
-fn page_is_the_same_if_an_older_agent_refuses_or_ignores_the_parameters() {
-    for refuses in [true, false] {
-        let list = move |uri: Uri| async move {
-            if refuses && uri.query() != Some("listing=global") {
-                let error = json!({"error": "unknown field `prefix`", "code": "bad_query"});
-                return (StatusCode::BAD_REQUEST, Json(error)).into_response();
-            }
-            let child = |id| {
-                json!({"id": id, "kind": "idle", "member": "m", "endpoint": null, "token": null, "restarts": 0,
-                    "status": {"state": "running"}, "generation": 1, "labels": {}})
-            };
-            Json(["a", "b1", "b2", "b3", "c"].map(child)).into_response()
-        };
-        let args = ["children", "--json", "--prefix", "b", "--after", "b1", "--limit", "1"];
-        let output = against(Router::new().route("/v1/children", get(list)), &args);
-        assert_eq!(ids(&serde_json::from_slice(&output.stdout).unwrap()), ["b2"]);
-        assert!(String::from_utf8(output.stderr).unwrap().contains("--after=b2"));
-    }
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 mod access;
 mod apply;
-mod apply_compatibility;
 mod calls;
 mod client;
 #[cfg(unix)]

@@ -1,16 +1,12 @@
 //! Tests of `pogo rollback`, interrupted deploys, and the rules that deploys share with the core.
 
 use std::{
-    collections::BTreeMap,
-    fs,
-    hash::{DefaultHasher, Hash, Hasher},
     io::{self, BufRead, BufReader, Write},
     net::{TcpListener, TcpStream},
     process::Command,
     thread,
 };
 
-use pogo::ChildSpec;
 use serde_json::{Value, json};
 
 use super::{
@@ -166,33 +162,7 @@ fn interrupted_deploy_says_what_it_left() {
     assert_eq!((cluster.count("v1"), cluster.record().matches("down").count()), (8, 4));
 }
 
-#[test]
-fn journal_of_0_2_0_is_rolled_back_and_deleted() {
-    let cluster = Cluster::start(1);
-    let agent = &cluster.agents[0];
-    let bad = program("p", "exit 3");
-    agent.ask("POST", "/v1/apply", Some(&json!({"specs": [program("p", "sleep 600")]})));
-    let good = cluster.specs();
-    agent.ask("POST", "/v1/apply", Some(&json!({"specs": [bad]})));
-    let spec = serde_json::from_value::<ChildSpec>(bad.clone()).unwrap();
-    let mut hasher = DefaultHasher::new();
-    serde_json::to_vec(&BTreeMap::from([("p", spec)])).unwrap().hash(&mut hasher);
-    let journal = json!({
-        "members": [agent.get("/v1/boot").body],
-        "entries": {"p": {"previous": good[0], "generation": 1, "was_healthy": true}}
-    });
-    let directory = cluster.dir.path().join("pogo");
-    fs::create_dir(&directory).unwrap();
-    cluster.write(&format!("pogo/deploy-{:016x}.json", hasher.finish()), &journal.to_string());
-    assert!(
-        cluster
-            .expect(1, &bad, &["--rolling", "1", "--healthy-for", "2s"])
-            .contains("p rolled back")
-    );
-    assert_eq!((cluster.specs(), fs::read_dir(directory).unwrap().count()), (good, 0));
-}
-
-/// Forwards requests to `agent`, except that it lacks `/v1/deploys` as 0.2.0 does. Returns its address.
+/// Forwards requests to `agent`, except that those for `/v1/deploys` fail. Returns its address.
 fn proxy_without_records(agent: String) -> String {
     let forward = move |mut client: TcpStream| -> io::Result<u64> {
         let mut request = BufReader::new(client.try_clone()?);
@@ -217,16 +187,16 @@ fn proxy_without_records(agent: String) -> String {
 }
 
 #[test]
-fn deploy_rolls_back_from_memory_if_the_agent_keeps_no_records() {
+fn deploy_rolls_back_from_memory_if_it_cannot_be_recorded() {
     let mut cluster = Cluster::with_workers(1, 4);
     cluster.agents[0].address = proxy_without_records(cluster.agents[0].address.clone());
     let text = cluster.expect(1, &workers("late", 4), &ROLLING);
     assert!(
-        text.contains("upgrade every member first") && text.contains("4 rolled back"),
+        text.contains("the deploy is not recorded") && text.contains("4 rolled back"),
         "{text}"
     );
     assert_eq!(cluster.record().matches("up").count(), 7);
-    assert!(expect(&cluster.agents[0], 1, "rollback").contains("upgrade every member first"));
+    assert!(expect(&cluster.agents[0], 1, "rollback").contains("unknown path"));
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn https_works_for_clients_and_between_agents() {
     }
 }
 
-/// Starts a member that closes all log streams from its peers, as version 0.1.0 does.
+/// Starts a member that closes all log streams from its peers, so that they fall back to HTTPS.
 async fn https_only_member(name: &str, [cert, key]: &[String; 2]) -> (String, http::Server) {
     let mut settings = http::Settings::default();
     settings.certificates =

@@ -45,7 +45,7 @@ async fn write(supervisor: &Supervisor<()>, value: Option<Bytes>) -> Result<(), 
     Ok(())
 }
 
-/// Returns the marked child, and those whose spec contradicts their deploy, as after `pogo apply` of an older release.
+/// Returns the marked child, and those whose spec contradicts their deploy, as after a change through the library.
 pub(super) async fn find(
     supervisor: &Supervisor<()>,
     deploys: &[Deploy],

@@ -31,7 +31,7 @@ const DEFAULT_BODY_LIMIT: usize = 64 * 1024;
 /// the write's [key](pogo_entity::WriteCall::key). A read without arguments also accepts `GET`.
 ///
 /// A key may be in quotes: `"k"` and `k` are the same key, unless `k` contains a quote or a backslash. The entity stores the first spelling.
-/// A call from Rust recognizes only that spelling, and so does an entity on a member of release 0.7.0.
+/// A call from Rust recognizes only that spelling.
 ///
 /// | Status | `code` in the body | Meaning |
 /// |---|---|---|
@@ -172,7 +172,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
 
 /// Adds or removes the quotes of a key.
 ///
-/// Keys are not normalized instead, because a retry would then miss a quoted key that release 0.7.0 has stored.
+/// Keys are not normalized instead, because a retry would then miss a key that is already stored with its quotes.
 fn other_spelling(key: &str) -> Option<String> {
     let unquoted = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     if unquoted.unwrap_or(key).contains(['"', '\\']) {

@@ -125,10 +125,9 @@ async fn count_children(
     Ok(kinds)
 }
 
-/// Releases up to 0.4.0 announce neither their version nor which of their kinds are entities.
 fn may_run_entities(member: &MemberView, kinds: &BTreeMap<String, KindSummary>) -> bool {
     let mut offered = member.kinds.iter().filter_map(|it| kinds.get(it.as_str()));
-    offered.any(|it| it.is_entity || member.pogo_version.is_none())
+    offered.any(|it| it.is_entity)
 }
 
 fn report(supervisor: &Supervisor<()>) -> Report {

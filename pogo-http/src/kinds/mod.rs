@@ -19,7 +19,7 @@ pub(super) use self::{
 pub struct Kinds {
     /// The time that the rates and latencies cover, in milliseconds. Its latest seconds count most.
     pub window_ms: u64,
-    /// The members whose load is missing, because they are slow, serve no HTTP API or run an older release.
+    /// The members whose load is missing, because they are slow or serve no HTTP API.
     pub unreported: Vec<String>,
     /// The kinds, sorted by name.
     pub kinds: Vec<KindSummary>,

@@ -132,8 +132,7 @@ async fn lines_of(
     serde_json::from_slice(&json).map_err(|error| ApiError::unreachable(name, error))
 }
 
-/// Fetches output from another member. Falls back to HTTP, which a store without `calls` and a
-/// 0.1.0 member need.
+/// Fetches output from another member. Falls back to HTTP, which a store without `calls` needs.
 pub(crate) async fn fetch(
     api: &Interface,
     peer: &MemberView,

@@ -79,9 +79,8 @@ async fn send(
     let json = serde_json::to_vec(request)?;
     let length = u16::try_from(json.len()).map_err(io::Error::other)?;
     let mut stream = internal::open_raw_stream(supervisor, member).await?;
-    let closed = |_error: io::Error| {
-        io::Error::other("it closed the stream, so it may run version 0.1.0 or have no HTTP API")
-    };
+    let closed =
+        |_error: io::Error| io::Error::other("it closed the stream, so it may have no HTTP API");
     Service::Logs { length }.write(&mut stream).await.map_err(closed)?;
     write(&mut stream, &json).await.map_err(closed)?;
     let status = stream.read_u16().await.map_err(closed)?;

@@ -6,7 +6,7 @@ use axum::{
     Extension, Json,
     body::Body,
     extract::State,
-    http::{HeaderMap, StatusCode, header::USER_AGENT},
+    http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
 use pogo_core::{
@@ -227,18 +227,7 @@ pub(crate) async fn start(
             outcome.set(started.next().map_or_else(|| Err(Stopped.into()), |it| Ok(it?)));
         }
     }
-    adapt_to_old_client(&headers, &mut outcomes);
     Ok((status_of(&outcomes), Json(outcomes)).into_response())
-}
-
-/// Replaces the result `unknown` for the 0.1.0 command line, which treats every result except `refused` as
-/// a success. Later versions include their version in `User-Agent`.
-fn adapt_to_old_client(headers: &HeaderMap, outcomes: &mut [Outcome<'_>]) {
-    if headers.get(USER_AGENT).is_some_and(|agent| agent == "pogo") {
-        for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_some()) {
-            outcome.result = "refused";
-        }
-    }
 }
 
 /// Returns 200 if all specs succeeded, and 207 if some did. Otherwise returns the status of the first error,
@@ -419,17 +408,5 @@ mod tests {
         assert_eq!(status_of(&outcomes), StatusCode::GATEWAY_TIMEOUT);
         assert_eq!(status_of(&outcomes[..1]), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(outcomes.map(|it| it.result), ["refused", "unknown"]);
-    }
-
-    #[test]
-    fn old_command_line_still_sees_an_unknown_outcome_as_a_failure() {
-        for (agent, result) in [("pogo", "refused"), ("pogo/0.2.0", "unknown")] {
-            let mut outcomes = refused_and_unknown();
-            adapt_to_old_client(
-                &HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]),
-                &mut outcomes,
-            );
-            assert_eq!(outcomes[1].result, result);
-        }
     }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn check(
 }
 
 /// Removes the specs that `member` can run. A member that does not respond is assumed to accept
-/// them, because it may have no HTTP API or run version 0.1.0.
+/// them, because it may have no HTTP API.
 async fn remove_accepted(
     supervisor: &Supervisor<()>,
     member: &MemberView,

@@ -44,7 +44,7 @@ impl Heartbeat {
         result
     }
 
-    /// Ignores errors: older agents lack the route, and the deploy does not depend on it.
+    /// Ignores errors, because the deploy does not depend on a heartbeat.
     async fn send(&self, client: &Client, is_active: bool) {
         let id = self.0.load(Ordering::Relaxed);
         if id != 0 {

@@ -3,7 +3,6 @@
 mod diff;
 mod heartbeat;
 mod interruption;
-mod journal;
 mod options;
 mod plan;
 mod preflight;
@@ -25,6 +24,7 @@ use super::{
     outcome::{Answered, ClientError},
     printing::{names, note},
     rollout::{
+        changes_only_labels,
         cluster::{Children, Cluster, Report},
         conflicts::Conflicts,
         watch::{Role, Times, Watch},
@@ -41,13 +41,6 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     let client = &Client::of(&args.target)?.wait_for_startup();
     let files = read(args)?;
     let cluster = Cluster::connect(client, args.set.as_deref()).await?;
-    if cluster.is_legacy && (args.set.is_some() || args.rolling.is_some() || args.wait.is_some()) {
-        let error = "--set, --rolling and --wait need an agent of version 0.2.0 or later; nothing was changed";
-        return Err(ClientError::Refused {
-            error: error.to_owned(),
-            code: "needs_upgrade".to_owned(),
-        });
-    }
 
     let before = cluster.children().await?;
     let unrunnable = cluster.check(&files.specs).await?;
@@ -115,7 +108,7 @@ async fn report_changes(
     let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
     let changes = report.previous.iter().filter_map(|old| {
         let new = *specs.get(&old.id)?;
-        let child = before.get(&old.id).filter(|_| !cluster.keeps_running(old, new))?;
+        let child = before.get(&old.id).filter(|_| !changes_only_labels(old, new))?;
         Some((child, old, new))
     });
     scheduled_runs::warn_of_changes(changes, record.is_none());

@@ -55,7 +55,7 @@ pub(super) async fn run(
         }
     }
 
-    let is_recorded = !dry_run && !ids.is_empty() && !cluster.is_legacy;
+    let is_recorded = !dry_run && !ids.is_empty();
     let changes =
         if is_recorded { changes_of_stop(cluster, &ids, &surplus).await? } else { Changes::new() };
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{heartbeat::Heartbeat, options::DeployArgs};
 use crate::{
     client::{
-        outcome::{ClientError, is_unknown_route},
+        outcome::ClientError,
         printing::note,
         rollout::{
             cluster::{Children, Cluster, Report},
@@ -70,7 +70,7 @@ impl Record {
 
     /// Returns the stored deploys, the latest first.
     pub(super) async fn all(cluster: &Cluster<'_>) -> Result<Vec<Self>, ClientError> {
-        cluster.get(PATH).await.map_err(explain_missing_route)
+        cluster.get(PATH).await
     }
 
     /// Takes over the changes that an interrupted deploy of the same files has already made.
@@ -109,7 +109,7 @@ impl Record {
 
     /// Stores the record if it has changes. A failure is only a warning, because it must not prevent a deploy.
     pub(super) async fn save(&mut self, cluster: &Cluster<'_>) {
-        if self.changes.is_empty() || cluster.is_legacy {
+        if self.changes.is_empty() {
             return;
         }
 
@@ -150,16 +150,8 @@ impl Record {
         })?;
 
         let stored = cluster.client.agent.request::<Stored>(Method::POST, PATH, Some(body.into()));
-        self.id = stored.await.map_err(explain_missing_route)?.id;
+        self.id = stored.await?.id;
         self.heartbeat.set_id(self.id);
         Ok(())
     }
-}
-
-fn explain_missing_route(error: ClientError) -> ClientError {
-    if !matches!(&error, ClientError::Refused { error, .. } if is_unknown_route(error)) {
-        return error;
-    }
-    let error = "the agent does not record deploys: upgrade every member first".to_owned();
-    ClientError::Refused { error, code: "needs_upgrade".to_owned() }
 }

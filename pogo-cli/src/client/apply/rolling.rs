@@ -12,7 +12,6 @@ use pogo_http::status::is_healthy;
 
 use super::{
     interruption::until_signal,
-    journal::Journal,
     options::DeployArgs,
     plan::Plan,
     preflight,
@@ -26,6 +25,7 @@ use crate::{
         readiness::is_suspended,
         rollout::{
             budget::Groups,
+            changes_only_labels,
             cluster::{Children, Cluster, Report},
             conflicts::Conflicts,
             pacer::{Pacer, Turn},
@@ -71,7 +71,6 @@ pub(super) async fn deploy(
     let times = Times { timeout: args.timeout(), healthy_for };
     let mut deploy = Deploy {
         cluster,
-        journal: Journal::open(&specs, &cluster.members),
         specs,
         batch_size,
         times,
@@ -101,7 +100,6 @@ struct Deploy<'a> {
     specs: Specs<'a>,
     batch_size: NonZeroUsize,
     times: Times,
-    journal: Journal,
     record: &'a mut Record,
     watch: Watch,
     conflicts: Conflicts<'a>,
@@ -179,7 +177,6 @@ impl Deploy<'_> {
     ) -> Result<Vec<ChildId>, ClientError> {
         // Saving the record reports why there are none.
         let stored = Record::all(self.cluster).await.unwrap_or_default();
-        self.record.changes = self.journal.changes(&self.specs, &preview.unchanged, children);
         self.record.resume(&stored, &self.specs, preview);
 
         let groups = Groups::new(&self.cluster.specs().await?);
@@ -283,7 +280,7 @@ impl Deploy<'_> {
             let stage = match specs.zip(children.get(id)) {
                 None => &mut stages.start,
                 Some(((old, new), child))
-                    if is_suspended(child) || self.cluster.keeps_running(old, new) =>
+                    if is_suspended(child) || changes_only_labels(old, new) =>
                 {
                     &mut stages.last
                 }
@@ -387,7 +384,6 @@ impl Deploy<'_> {
     async fn finish(&mut self) {
         self.record.finished = true;
         self.record.save(self.cluster).await;
-        self.journal.delete();
     }
 
     /// Says which of the children `pending` have their new spec, and how to continue.

@@ -61,8 +61,6 @@ pub(crate) struct Cluster<'a> {
     pub(crate) set: Option<&'a str>,
     /// The members when the command began.
     pub(crate) members: Vec<MemberView>,
-    /// Whether the connected agent runs a release before 0.2.0.
-    pub(crate) is_legacy: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -72,13 +70,7 @@ impl<'a> Cluster<'a> {
     ) -> Result<Self, ClientError> {
         let members: Vec<MemberView> =
             client.agent.request(Method::GET, "/v1/members", None).await?;
-        // A newer agent also lists no features while it joins, so confirm that it lacks the route.
-        let is_legacy = !members.iter().any(|member| member.is_me && !member.features.is_empty())
-            && matches!(
-                client.agent.text("/v1/check").await,
-                Err(ClientError::Refused { code, .. }) if code == "not_found"
-            );
-        Ok(Self { client, set, members, is_legacy })
+        Ok(Self { client, set, members })
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {

@@ -6,7 +6,6 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec};
 use serde_json::json;
 
-use super::legacy;
 use crate::{
     client::{
         outcome::{ClientError, is_unknown_outcome},
@@ -16,18 +15,8 @@ use crate::{
 };
 
 impl Cluster<'_> {
-    /// Returns whether only labels change, and no member runs 0.1.0, which would restart the child.
-    pub(crate) fn keeps_running(&self, old: &ChildSpec, new: &ChildSpec) -> bool {
-        let mut relabelled = old.clone();
-        relabelled.labels.clone_from(&new.labels);
-        relabelled == *new && !self.members.iter().any(|member| member.features.is_empty())
-    }
-
     /// Returns the specs that no live member can run. Invalid specs are left to [`Self::apply`].
     pub(crate) async fn check(&self, specs: &[ChildSpec]) -> Result<Vec<Unrunnable>, ClientError> {
-        if self.is_legacy {
-            return Ok(legacy::check(self, specs));
-        }
         self.post_list(
             "/v1/check",
             &specs.iter().map(ChildSpec::without_defaults).collect::<Vec<_>>(),
@@ -42,9 +31,6 @@ impl Cluster<'_> {
         dry_run: bool,
     ) -> Result<Report, ClientError> {
         const OPEN: &[u8] = b"{\"specs\":";
-        if self.is_legacy {
-            return legacy::apply(self, specs, dry_run).await;
-        }
         // With a set, the agent can refuse even an empty list.
         if specs.is_empty() && self.set.is_none() {
             return Ok(Report::default());
@@ -88,9 +74,6 @@ impl Cluster<'_> {
 
     /// Returns the unfinished children of the set, or of no set, that are not in the sorted list `keep`.
     pub(crate) async fn prunable(&self, keep: &[&ChildId]) -> Result<Vec<ChildId>, ClientError> {
-        if self.is_legacy {
-            return legacy::others(self, keep).await;
-        }
         let body = json!({"keep": keep}).to_string();
         Ok(self.post_apply("prune=true&dry_run=true", body.into()).await?.stopped)
     }
@@ -100,13 +83,8 @@ impl Cluster<'_> {
         stopped: Vec<ChildId>,
         dry_run: bool,
     ) -> Result<Report, ClientError> {
-        let mut failed = if dry_run {
-            Vec::new()
-        } else if self.is_legacy {
-            legacy::stop(self, &stopped).await?
-        } else {
-            self.post_batch("/v1/stop", &stopped).await?
-        };
+        let mut failed =
+            if dry_run { Vec::new() } else { self.post_batch("/v1/stop", &stopped).await? };
 
         failed.retain(|failure| failure.code != "not_found");
         Ok(Report { stopped, failed, ..Report::default() })

@@ -36,15 +36,6 @@ impl<'a> Verifier<'a> {
         let Some(timeout) = options.wait else { return Ok(None) };
 
         let cluster = Cluster::connect(client, None).await?;
-        if cluster.is_legacy {
-            let error =
-                "--rolling and --wait need an agent of version 0.2.0 or later; nothing was changed";
-            return Err(ClientError::Refused {
-                error: error.to_owned(),
-                code: "needs_upgrade".to_owned(),
-            });
-        }
-
         let healthy_for = match options.healthy_for {
             Some(time) => time,
             None if options.rolling.is_none() => WAIT_HEALTHY_FOR,

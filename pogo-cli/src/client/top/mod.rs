@@ -37,7 +37,6 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 pub(super) async fn show(client: &Client, shows_internal: bool) -> Result<Answered, ClientError> {
     // Connect before switching to the alternate screen, so that an error stays visible.
-    // Agents before 0.5.0 ignore the parameter, and send their idle entities.
     let events = client.agent.open("/v1/events?idle_entities=false").await?;
     let mut terminal = ratatui::try_init()?;
     let ended = follow(client, events, View::new(shows_internal), &mut terminal).await;

@@ -11,11 +11,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::client::{
-    api::Client,
-    groups,
-    outcome::{ClientError, is_unknown_route},
-};
+use crate::client::{api::Client, groups};
 
 const KINDS_INTERVAL: Duration = Duration::from_secs(2);
 const NOTES_INTERVAL: Duration = Duration::from_secs(3);
@@ -41,16 +37,11 @@ pub(super) fn updates(
     stream::select(stream::select(kinds(client), notes(client)), found(client, queries))
 }
 
-/// Ends at once if the agent is older than the route.
 fn kinds(client: &Client) -> impl Stream<Item = Update> {
     stream::unfold(Duration::ZERO, move |delay| async move {
         sleep(delay).await;
-        match client.agent.request(Method::GET, "/v1/kinds", None).await {
-            Err(ClientError::Refused { error, .. }) if is_unknown_route(&error) => None,
-            result => {
-                Some((Update::Kinds(result.map_err(|error| error.to_string())), KINDS_INTERVAL))
-            }
-        }
+        let kinds = client.agent.request(Method::GET, "/v1/kinds", None).await;
+        Some((Update::Kinds(kinds.map_err(|error| error.to_string())), KINDS_INTERVAL))
     })
 }
 

@@ -66,7 +66,7 @@ pub(super) async fn run(
 
 /// Replaces a temporary spec, whose schedule would end with this member, and waits to be restarted.
 ///
-/// Such a spec has bypassed [`text::spec`]: it comes from a 0.1.0 member, a snapshot or the library.
+/// Such a spec has bypassed [`text::spec`]: it comes from stored data, a snapshot or the library.
 async fn become_permanent(cx: &ChildContext<ScheduleState>) -> Exit {
     let supervisor = cx.supervisor()?;
     let child = cx.id();

@@ -87,7 +87,7 @@ impl Plan {
             fleet.kill_all().await?;
             let fleet = self.fleet(&format!("{number}-wallets"), ledger)?;
             let wallets = Box::pin(self.wallets(fleet, &names)).await?;
-            return Ok(Measurements { wallets, ..results });
+            return Ok(Measurements { wallets: Some(wallets), ..results });
         }
         let kind = if is_stateful { "counter" } else { "idle" };
         let specs = specs(kind, self.children, self.state_bytes)?;

@@ -3,8 +3,6 @@
 //! It uses a cluster of its own, so that its quorum and its client change no other result.
 
 use std::{
-    io::{self, Write},
-    process::Stdio,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering::Relaxed},
@@ -13,7 +11,7 @@ use std::{
 };
 
 use pogo::{ChildError, Supervisor};
-use tokio::{process::Command, task::JoinSet, time::timeout};
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     BenchError,
@@ -29,7 +27,7 @@ use crate::{
             audit::{audit, settled},
         },
     },
-    lab::local_cluster::{Fleet, WALLETS_FLAG},
+    lab::local_cluster::Fleet,
 };
 
 /// Enough for one transfer of a cent in every call of a phase.
@@ -82,20 +80,12 @@ impl Phase {
 }
 
 impl Plan {
-    /// Measures wallets on the agents `names`. Returns `None` if the agents' binary has no wallets.
+    /// Measures wallets on the agents `names`.
     pub(super) async fn wallets(
         &self,
         fleet: Fleet,
         names: &[String],
-    ) -> Result<Option<WalletMeasurements>, BenchError> {
-        if !self.has_wallets().await? {
-            let program = self.program.display();
-            drop(writeln!(
-                io::stderr(),
-                "{program} has no wallets, so the entity_ results are omitted"
-            ));
-            return Ok(None);
-        }
+    ) -> Result<WalletMeasurements, BenchError> {
         let mut fleet = fleet.with_wallets(self.nodes);
         fleet.hold_spans(true);
         fleet.start_all(names).await?;
@@ -114,14 +104,7 @@ impl Plan {
         let results = bank.measure().await?;
         drop(timeout(TIMEOUT, bank.client.shutdown()).await);
         fleet.kill_all().await?;
-        Ok(Some(results))
-    }
-
-    /// Returns whether the agents' binary accepts the flag, which 0.4.0 and earlier do not.
-    async fn has_wallets(&self) -> io::Result<bool> {
-        let mut command = Command::new(&self.program);
-        command.args(["agent", WALLETS_FLAG, "--help"]).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(command.status().await?.success())
+        Ok(results)
     }
 }
 

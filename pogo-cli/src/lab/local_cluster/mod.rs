@@ -109,7 +109,7 @@ pub struct Member {
 }
 
 /// The hidden flag of `pogo agent` that registers the `wallet` entity.
-pub(crate) const WALLETS_FLAG: &str = "--wallets";
+const WALLETS_FLAG: &str = "--wallets";
 /// Interval for reading the span files. It does not affect the recorded times.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 /// The default of `pogo agent --scope`.

@@ -47,8 +47,8 @@ use crate::{
 /// child. `--dry-run` needs no confirmation.
 ///
 /// The cluster keeps the latest change of each child, for up to 64 deploys and 16 MiB of specs. A deploy is not
-/// recorded if it changes more than 10,000 children, if its record exceeds 1 MiB after compression, or if a member
-/// needs an upgrade. It then prints a warning, and --rolling can still roll back its own changes.
+/// recorded if it changes more than 10,000 children, or if its record exceeds 1 MiB after compression.
+/// It then prints a warning, and --rolling can still roll back its own changes.
 ///
 /// The records are not part of a snapshot. Reading them, also with `GET /v1/deploys`, needs the full-access token.
 /// They include `env` values, which stay until the next deploy of that child. After `pogo stop`, any later deploy

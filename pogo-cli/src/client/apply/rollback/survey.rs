@@ -11,6 +11,7 @@ use crate::client::{
     readiness::is_suspended,
     rollout::{
         budget::Groups,
+        changes_only_labels,
         cluster::{Children, Cluster},
         watch::Role,
     },
@@ -70,7 +71,7 @@ impl Survey {
 
             let keeps_running =
                 current.zip(change.previous.as_ref()).is_some_and(|(current, previous)| {
-                    child.is_some_and(is_suspended) || cluster.keeps_running(current, previous)
+                    child.is_some_and(is_suspended) || changes_only_labels(current, previous)
                 });
             let step = step(change, current, has_finished);
             steps.insert(

@@ -1,18 +1,12 @@
 //! Measures a healthy transfer beside failing effects, and the memory of running entities. Each cluster has one agent.
 
-use std::{
-    process::Stdio,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use pogo::{
     ChildError, Supervisor,
     entity::{Cause, Entity},
 };
-use tokio::{
-    process::Command,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{
     Trial,
@@ -37,14 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Trial<'_> {
-    /// Uses at most `rows` entities. Does nothing if the agents' program has no payers.
+    /// Uses at most `rows` entities.
     pub(super) async fn compare_outage(&mut self, rows: u32) -> Result<(), ChildError> {
-        let mut help = Command::new(&self.plan.program);
-        help.args(["agent", FLAG, "--help"]).stdout(Stdio::null()).stderr(Stdio::null());
-        if !help.status().await?.success() {
-            return Ok(());
-        }
-
         let mut healthy = self.start_bank("healthy").await?;
         let without = healthy.transfer_across_restart().await?;
         let kilobytes = healthy.kilobytes_per_entity(rows.min(MAX_RUNNING)).await?;
