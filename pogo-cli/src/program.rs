@@ -15,16 +15,16 @@ use std::{
 #[cfg(feature = "sim")]
 use crate::lab::sim::{self, SimArgs};
 use crate::{
-    agent::{self, AgentCommand, AgentError, Departure},
-    client::{self, AddedOptions, Answered, ClientCommand, ClientError},
+    agent::{self, AgentArgs, AgentError, Departure},
+    client::{self, Answered, ClientCommand, ClientError},
     completions::{self, CompletionsArgs},
     epoch::{self, EpochArgs},
     help,
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
     lab::{
-        bench::{self, BenchCommand},
-        demo::{self, DemoCommand},
+        bench::{self, BenchArgs},
+        demo::{self, DemoArgs},
     },
     schema::{self, SchemaArgs},
     text::{is_unset, printable_lines, without_passwords},
@@ -51,9 +51,9 @@ struct Pogo {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Agent(AgentCommand),
-    Demo(DemoCommand),
-    Bench(BenchCommand),
+    Agent(AgentArgs),
+    Demo(DemoArgs),
+    Bench(BenchArgs),
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
@@ -111,22 +111,22 @@ pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
     }
-    let (command, added) = match parse() {
+    let command = match parse() {
         Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error),
     };
     match command {
-        Command::Agent(command) => match run(agent::run_with(command)) {
+        Command::Agent(args) => match run(agent::run(args)) {
             Ok(Departure::Left) => ExitCode::SUCCESS,
             Ok(Departure::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
             Ok(_) => ExitCode::FAILURE,
             Err(error) => fail_with_hint(&error, error.is_usage(), address_advice(&error)),
         },
-        Command::Demo(command) => match run(demo::run_with(command)) {
+        Command::Demo(args) => match run(demo::run(args)) {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Bench(command) => match run(bench::run_with(command)) {
+        Command::Bench(args) => match run(bench::run(args)) {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
@@ -134,7 +134,7 @@ pub fn main(build: Build) -> ExitCode {
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Dashboard(target) => client_exit_code(run(client::dashboard::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
-        Command::Client(command) => client_exit_code(run(client::run_with(command, added))),
+        Command::Client(command) => client_exit_code(run(client::run(command))),
         Command::Wait(args) => client_exit_code(run(client::wait::run(args))),
         Command::State(args) => client_exit_code(run(client::state::run(args))),
         Command::Export(args) => client_exit_code(run(client::export::run(args))),
@@ -185,13 +185,13 @@ fn simulate(_args: SimArgs, _build: Build) -> ExitCode {
 
 /// Returns the complete definition of the command line.
 fn definition() -> clap::Command {
-    help::group_commands(AddedOptions::augment(Pogo::command()))
+    help::group_commands(Pogo::command())
 }
 
 /// Parses the command line and environment. Blank variables count as unset.
-fn parse() -> Result<(Command, AddedOptions), clap::Error> {
+fn parse() -> Result<Command, clap::Error> {
     let matches = ignore_blank_variables(definition()).try_get_matches()?;
-    Ok((Pogo::from_arg_matches(&matches)?.command, AddedOptions::of(&matches)))
+    Ok(Pogo::from_arg_matches(&matches)?.command)
 }
 
 fn ignore_blank_variables(command: clap::Command) -> clap::Command {

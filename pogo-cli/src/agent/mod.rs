@@ -31,7 +31,6 @@ use pogo::{
 use serde::Serialize;
 use tokio::{net::TcpListener, task::spawn_blocking};
 
-pub(crate) use self::options::AgentCommand;
 pub use self::{container_init::stand_in, options::AgentArgs};
 use self::{
     lifecycle::{End, Lifecycle},
@@ -178,21 +177,10 @@ struct Ready<'a> {
 /// # Errors
 /// Returns [`AgentError`] if startup fails or the supervisor stops. Nothing is left running.
 pub async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
-    run_with(AgentCommand {
-        args,
-        wallets: false,
-        #[cfg(feature = "postgres")]
-        tallies: None,
-    })
-    .await
-}
-
-/// Like [`run`], with all flags of the command line.
-pub(crate) async fn run_with(command: AgentCommand) -> Result<Departure, AgentError> {
     privacy::protect()?;
     let log = Log::begin();
     open_files::raise_limit();
-    let outcome = live(command).await;
+    let outcome = live(args).await;
     log.finish();
     outcome
 }
@@ -207,8 +195,7 @@ struct Prepared {
     address: SocketAddr,
 }
 
-async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
-    let AgentCommand { args, wallets, .. } = command;
+async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let shutdown = ShutdownSignal::listen(args.until_stdin_closes)?;
     let hangups = Hangups::listen()?;
     let prepared = tokio::select! {
@@ -227,9 +214,9 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
     let server = interface.serve(listener);
 
     let builder = builder(&args, &settings, programs, spans, board);
-    let builder = if wallets { builder.kind(Wallet::kind()) } else { builder };
+    let builder = if args.wallets { builder.kind(Wallet::kind()) } else { builder };
     #[cfg(feature = "postgres")]
-    let builder = command.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));
+    let builder = args.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));
     let outcome = tokio::select! {
         started = builder.http(format!("{scheme}://{}", advertised_address(address, &settings.backend))).start() => started,
         () = shutdown.first() => return Ok(Departure::Left),

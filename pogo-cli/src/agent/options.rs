@@ -45,6 +45,7 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// inherit the `OTEL_*` variables for their own telemetry, so put a credential that is only for the agent in
 /// `POGO_OTLP_HEADERS`.
 #[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct AgentArgs {
     /// Member name; keep it stable across restarts [default: from the backend URL, or the host
     /// name]
@@ -109,21 +110,13 @@ pub struct AgentArgs {
     /// Offer the `counter`, `entity` and `entity_load` kinds, which the benchmarks use
     #[arg(long, hide = true)]
     pub counters: bool,
-}
-
-// The complete command line, with the flags that `AgentArgs` cannot gain without breaking its users.
-// A doc comment here would replace the help text.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct AgentCommand {
-    #[command(flatten)]
-    pub(super) args: AgentArgs,
     /// Offer the `wallet` entity, which the demo and the benchmarks use; gossip and libp2p need a quorum
     #[arg(long, hide = true)]
-    pub(super) wallets: bool,
+    pub wallets: bool,
     /// Offer the kinds of the `sharded` benchmark
     #[cfg(feature = "postgres")]
     #[arg(long, hide = true)]
-    pub(super) tallies: Option<crate::kinds::tally::Tallies>,
+    pub tallies: Option<crate::kinds::tally::Tallies>,
 }
 
 /// The value of `--drain auto`. It exceeds every duration that can be written.

@@ -18,17 +18,15 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    added_options::AddedSpecOptions,
     api::{Client, POLL_INTERVAL, path_of},
     app_status, display, folded_list, groups,
-    options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs},
+    options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs, WaitOptions},
     outcome::{Answered, ClientError, is_absent},
     paging::Paging,
     queries::{ending, find, read_spec},
     rollout::verifier::Verifier,
     scheduled_runs,
     table::{printable, table, table_with_limits},
-    wait_options::WaitOptions,
 };
 use crate::text::{self, segment};
 
@@ -154,15 +152,11 @@ impl Outcome {
     }
 }
 
-pub(super) async fn start(
-    client: &Client,
-    start: &StartArgs,
-    added: AddedSpecOptions,
-) -> Result<Answered, ClientError> {
+pub(super) async fn start(client: &Client, start: &StartArgs) -> Result<Answered, ClientError> {
     let specs = match (&start.file, &start.id, &start.kind) {
         (Some(path), _, _) => text::read_specs(path).map_err(|reason| in_file(path, reason))?,
         (None, Some(id), Some(kind)) => {
-            vec![to_value(&spec(id, kind, &start.spec, added)?)?]
+            vec![to_value(&spec(id, kind, &start.spec)?)?]
         }
         // Unreachable: clap requires either a file, or an id and a kind.
         (None, _, _) => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
@@ -242,10 +236,9 @@ pub(super) async fn replace(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
-    added: AddedSpecOptions,
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
-    let (spec, replaced) = changed_spec(client, id, change, added).await?;
+    let (spec, replaced) = changed_spec(client, id, change).await?;
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
 
@@ -270,12 +263,7 @@ pub(super) async fn replace(
     Ok(Answered::Done)
 }
 
-fn spec(
-    id: &str,
-    kind: &str,
-    args: &SpecArgs,
-    added: AddedSpecOptions,
-) -> Result<ChildSpec, ClientError> {
+fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError> {
     args.placement.warn_of_repeated_labels(&args.labels, &args.require);
 
     let value: Value = serde_json::from_str(&args.args).map_err(ClientError::Args)?;
@@ -297,8 +285,10 @@ fn spec(
     for (label, value) in &args.require {
         spec = spec.require(label, value);
     }
-    spec = added.apply(args.placement.apply(spec));
-    if args.strict {
+    spec = args.placement.apply(spec);
+    if args.singleton {
+        spec = spec.exclusivity(Exclusivity::Singleton);
+    } else if args.strict {
         spec.exclusivity = Some(Exclusivity::Strict);
     } else if let Some(size) = args.quorum {
         spec.exclusivity = Some(Exclusivity::Quorum { size });
@@ -363,7 +353,6 @@ async fn changed_spec(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
-    added: AddedSpecOptions,
 ) -> Result<(ChildSpec, Option<ChildSpec>), ClientError> {
     change.placement.warn_of_repeated_labels(&change.labels, &change.require);
     let mut spec = read_spec(client, id).await?;
@@ -385,7 +374,7 @@ async fn changed_spec(
     }
     spec.labels.extend(change.labels.iter().cloned());
     spec.placement.require.extend(change.require.iter().cloned());
-    spec = added.apply(change.placement.apply(spec));
+    spec = change.placement.apply(spec);
     spec.validate()?;
 
     // Copying the labels excludes them from the comparison.

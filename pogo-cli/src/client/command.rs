@@ -1,14 +1,14 @@
 //! The client subcommands and their help.
 
-use std::time::Duration;
+use std::{num::NonZeroUsize, time::Duration};
 
 use clap::Subcommand;
 
 use super::{
-    apply::{ApplyArgs, DeployArgs},
+    apply::ApplyArgs,
     jobs::TriggerArgs,
-    options::{ChildFilter, ReplaceArgs, StartArgs, Target},
-    wait_options::wait_time,
+    options::{ChildFilter, ReplaceArgs, StartArgs, Target, WaitOptions, batch_size, wait_time},
+    paging::Paging,
 };
 use crate::text::duration;
 
@@ -45,6 +45,12 @@ pub enum ClientCommand {
         /// Filters for the list
         #[command(flatten)]
         filter: ChildFilter,
+        /// The part of the list to print
+        #[command(flatten)]
+        paging: Paging,
+        /// Also list Pogo's own children: the shards of sharded kinds, and the pollers of `tasks_from`
+        #[arg(long)]
+        internal: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -67,6 +73,9 @@ pub enum ClientCommand {
         /// The spec fields to change
         #[command(flatten)]
         change: Box<ReplaceArgs>,
+        /// Whether and how to wait
+        #[command(flatten)]
+        waiting: WaitOptions,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -98,16 +107,7 @@ pub enum ClientCommand {
     /// `warnings`, `not_pruned` and `rolled_back`. It also has `failed` after a failure, `superseded` after a
     /// concurrent change, `not_rolled_back` with the reason for each child, and `diffs` and `due_times` in a dry run.
     /// `pogo rollback` lists its changes under `created`, `changed` and `stopped`. Progress goes to stderr.
-    #[command(name = "apply")]
-    Deploy(DeployArgs),
-    /// `pogo apply` with only its basic options. The command line is parsed as [`Self::Deploy`].
-    #[command(skip)]
-    Apply {
-        /// The spec files and how to apply them
-        apply: ApplyArgs,
-        /// Connection and output options
-        target: Target,
-    },
+    Apply(ApplyArgs),
     /// Stops children and deletes them
     ///
     /// If any of the children has a stored state, the command changes nothing unless it gets --delete-state. That
@@ -132,10 +132,19 @@ pub enum ClientCommand {
     /// Restarts children on their current members, clearing any backoff or quarantine
     ///
     /// A finished or failed job from `pogo apply` runs again.
+    #[command(mut_arg("healthy_for", |arg| {
+        arg.help("How long the children must stay healthy [default: 2s, or at least 10s with --rolling]")
+    }))]
     Restart {
         /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Whether and how to wait
+        #[command(flatten)]
+        waiting: WaitOptions,
+        /// Restart up to N children at a time, as far as their groups allow, and stop if one does not become healthy
+        #[arg(long, value_name = "N", value_parser = batch_size, group = "waiting")]
+        rolling: Option<NonZeroUsize>,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -145,6 +154,9 @@ pub enum ClientCommand {
         /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Wait up to this long for the children to stop [default: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
+        wait: Option<Duration>,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -154,6 +166,9 @@ pub enum ClientCommand {
         /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Whether and how to wait
+        #[command(flatten)]
+        waiting: WaitOptions,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -191,6 +206,9 @@ pub enum ClientCommand {
     /// Page Up, Page Down and Home scroll. Tab gives the whole screen to the kinds, or goes back. If the overview is
     /// too small, it omits the handlers with the least traffic.
     Top {
+        /// Also list Pogo's own children: the shards of sharded kinds, and the pollers of `tasks_from`
+        #[arg(long)]
+        internal: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,

@@ -14,14 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::{
     api::{Client, POLL_INTERVAL, path_of},
     display, groups,
-    options::Target,
+    options::{Target, WaitOptions},
     outcome::{Answered, ClientError, each, is_absent},
     printing::note,
     queries::find,
     rollout::verifier::Verifier,
     scheduled_runs, stored_state,
     table::printable,
-    wait_options::WaitOptions,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,6 @@
 //!
 //! Commands print tables by default, and the agent's response with `--json`.
 
-mod added_options;
 mod api;
 mod app_status;
 mod apply;
@@ -44,67 +43,53 @@ mod table;
 #[cfg(feature = "top")]
 mod top;
 pub(crate) mod wait;
-mod wait_options;
 
-pub use self::apply::{ApplyArgs, DeployArgs};
-pub use self::options::{
-    ChildFilter, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target, When,
-};
-pub(crate) use self::{
-    added_options::AddedOptions, apply::rollback::command as rollback, connection::Connection,
-};
 use self::{api::Client, control::Action, outcome::each};
-pub use self::{
+pub(crate) use self::{
+    apply::rollback::command as rollback,
     command::ClientCommand,
-    jobs::TriggerArgs,
+    connection::Connection,
+    options::Target,
     outcome::{Answered, ClientError},
 };
 
 /// Runs a client command and prints its output.
-///
-/// # Errors
-/// Returns [`ClientError`] if the input is invalid or a request fails.
-pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
-    run_with(command, AddedOptions::default()).await
-}
-
-/// Like [`run`], with the options that [`ClientCommand`] does not have.
-pub(crate) async fn run_with(
-    command: ClientCommand,
-    AddedOptions { waiting: options, paging, spec: added, shows_internal }: AddedOptions,
-) -> Result<Answered, ClientError> {
+pub(crate) async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
         C::Members { gone, target } => members::list(&Client::of(&target)?, gone).await,
-        C::Children { local, specs: true, filter, target } => {
+        C::Children { local, specs: true, filter, paging, target, .. } => {
             specs::show_all(&Client::of(&target)?, &children::query(&filter, local), &paging).await
         }
-        C::Children { local, specs: false, filter, target } => {
-            children::list(&Client::of(&target)?, &filter, local, &paging, shows_internal).await
+        C::Children { local, specs: false, filter, paging, internal, target } => {
+            children::list(&Client::of(&target)?, &filter, local, &paging, internal).await
         }
-        C::Apply { apply, target } => apply::run(&DeployArgs::new(apply, target)).await,
-        C::Deploy(args) => apply::run(&args).await,
+        C::Apply(args) => apply::run(&args).await,
         C::Logs { id, follow, lines, target } => {
             logs::show(&Client::of(&target)?, &id, lines, follow).await
         }
         #[cfg(feature = "top")]
-        C::Top { target } => top::show(&Client::of(&target)?, shows_internal).await,
+        C::Top { internal, target } => top::show(&Client::of(&target)?, internal).await,
         #[cfg(not(feature = "top"))]
         C::Top { .. } => Err(ClientError::Usage(
             "this program was built without `pogo top`: build it with --features top".to_owned(),
         )),
         C::Start { start, target } => {
-            children::start(&Client::of(&target)?.wait_for_startup(), &start, added).await
+            children::start(&Client::of(&target)?.wait_for_startup(), &start).await
         }
-        C::Replace { id, change, target } => {
-            children::replace(&Client::of(&target)?, &id, &change, added, options).await
+        C::Replace { id, change, waiting, target } => {
+            children::replace(&Client::of(&target)?, &id, &change, waiting).await
         }
         C::Stop { ids, delete_state, wait, target } => {
             control::stop(&ids, &target, delete_state, wait).await
         }
-        C::Restart { ids, target } => control::run(Action::Restart, &ids, &target, options).await,
-        C::Pause { ids, target } => control::pause(&ids, &target, options.wait).await,
-        C::Resume { ids, target } => control::run(Action::Resume, &ids, &target, options).await,
+        C::Restart { ids, waiting, rolling, target } => {
+            control::run(Action::Restart, &ids, &target, waiting.in_batches_of(rolling)).await
+        }
+        C::Pause { ids, wait, target } => control::pause(&ids, &target, wait).await,
+        C::Resume { ids, waiting, target } => {
+            control::run(Action::Resume, &ids, &target, waiting).await
+        }
         C::Lookup { ids, spec, target } => {
             let client = Client::about(&ids, &target)?;
             each(&ids, async |id| specs::lookup(&client, id, spec).await).await

@@ -3,15 +3,21 @@
 use std::{
     collections::BTreeMap,
     io::{self, Write as _},
+    num::NonZeroUsize,
     path::PathBuf,
     time::Duration,
 };
 
-use clap::{Args, ValueEnum, builder::PossibleValuesParser};
+use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValuesParser};
 use pogo::{ChildSpec, Restart, Status};
 
-use super::wait_options::wait_time;
 use crate::text::{duration, label, option_name, target};
+
+/// Default of `--wait`.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Default of `--healthy-for` without `--rolling`. It catches a program that exits at start-up.
+pub(super) const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
 
 /// Connection and output options shared by all client commands.
 #[derive(Debug, Clone, Args)]
@@ -64,7 +70,7 @@ pub struct StartArgs {
     pub spec: SpecArgs,
     /// JSON file with an array of specs or one spec per line (see docs/agent/settings.md); use -
     /// for standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["id", "kind"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["id", "kind", "cost"])]
     pub file: Option<PathBuf>,
     /// With --file, start no child if any spec is refused
     #[arg(long, requires = "file")]
@@ -92,7 +98,7 @@ pub struct SpecArgs {
     /// Run only on members with this label; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
-    /// Groups and preferences
+    /// Groups, preferences and cost
     #[command(flatten)]
     pub placement: PlacementArgs,
     /// Never run two instances at once, using a lock with a fencing token (needs etcd, PostgreSQL or Redis)
@@ -101,6 +107,9 @@ pub struct SpecArgs {
     /// Run only while at least N members can reach each other; choose a majority of the cluster
     #[arg(long, value_name = "N")]
     pub quorum: Option<std::num::NonZeroU32>,
+    /// Never run two instances at once, in the mode that the backend supports (gossip and libp2p need `quorum=N`)
+    #[arg(long, conflicts_with_all = ["strict", "quorum", "file"])]
+    pub singleton: bool,
 }
 
 /// The spec fields that `pogo replace` can change.
@@ -124,7 +133,7 @@ pub struct ReplaceArgs {
     /// Add or update a label that the child's member must have; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
-    /// Groups and preferences
+    /// Groups, preferences and cost
     #[command(flatten)]
     pub placement: PlacementArgs,
 }
@@ -144,6 +153,9 @@ pub struct PlacementArgs {
     /// Keep the children of this group on the same member
     #[arg(long, value_name = "GROUP", value_parser = option_name)]
     pub colocate: Option<String>,
+    /// What the child adds to its member's load under `max_load`, from 1 (the default) to 65535; a change restarts nothing
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = cost)]
+    pub cost: Option<u16>,
 }
 
 impl PlacementArgs {
@@ -171,6 +183,8 @@ impl PlacementArgs {
     /// Adds the given rules to `spec`.
     pub(super) fn apply(&self, spec: ChildSpec) -> ChildSpec {
         let spec = self.prefer.iter().fold(spec, |spec, (label, value)| spec.prefer(label, value));
+        let spec = self.cost.into_iter().fold(spec, ChildSpec::cost);
+
         match (&self.spread, &self.spread_by, &self.colocate) {
             (Some(group), Some(label), _) => spec.spread_by(group, label),
             (Some(group), None, _) => spec.spread(group),
@@ -178,6 +192,45 @@ impl PlacementArgs {
             (None, _, None) => spec,
         }
     }
+}
+
+/// How `pogo replace`, `restart` and `resume` wait for their children to become healthy.
+#[derive(Debug, Clone, Copy, Args)]
+#[command(group = ArgGroup::new("waiting").multiple(true))]
+pub(crate) struct WaitOptions {
+    /// Wait up to this long for the children to become healthy [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m", group = "waiting")]
+    wait: Option<Duration>,
+    /// How long the children must stay healthy [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "waiting")]
+    pub(super) healthy_for: Option<Duration>,
+    /// The size of a batch. Only `pogo restart` has this option.
+    #[arg(skip)]
+    pub(super) rolling: Option<NonZeroUsize>,
+}
+
+impl WaitOptions {
+    pub(super) const fn in_batches_of(self, rolling: Option<NonZeroUsize>) -> Self {
+        Self { rolling, ..self }
+    }
+
+    /// Returns `None` if the command does not wait.
+    pub(super) fn timeout(self) -> Option<Duration> {
+        self.wait.or_else(|| self.rolling.map(|_| DEFAULT_TIMEOUT))
+    }
+}
+
+/// Parses the optional value of `--wait`.
+pub(super) fn wait_time(text: &str) -> Result<Duration, String> {
+    duration(text).map_err(|error| format!("{error}; without a duration, put --wait last"))
+}
+
+pub(super) fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
+}
+
+fn cost(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|&cost| cost > 0).ok_or("must be a whole number from 1 to 65535")
 }
 
 /// The restart policy, as a command-line value.

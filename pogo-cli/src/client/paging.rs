@@ -1,11 +1,12 @@
 //! `pogo children --prefix P --after ID --limit N`.
 
 use std::{
+    convert::Infallible,
     io::{self, Write as _},
     num::NonZeroUsize,
 };
 
-use clap::{Arg, ArgMatches, Command};
+use clap::Args;
 use hyper::Method;
 use pogo::{ChildId, ChildInfo, child::Kind};
 use pogo_core::shell::ShellWord;
@@ -16,12 +17,22 @@ use crate::text::{exact_name, printable_name, segment};
 /// How much larger each request is than the one before, while too few of its children count.
 const GROWTH: usize = 8;
 
-/// The part of a listing to print. The variants of the public `ClientCommand` cannot gain fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The part of a listing to print.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Paging {
+    /// List only children whose ids begin with this text
+    #[arg(long, value_name = "PREFIX", value_parser = |text: &str| Ok::<_, Infallible>(exact_name(text)))]
     prefix: Option<String>,
+    /// List only children whose ids sort after this one
+    #[arg(long, value_name = "ID", value_parser = |text: &str| ChildId::new(exact_name(text)))]
     after: Option<ChildId>,
+    /// List at most N children, and say on stderr if there are more
+    #[arg(long, value_name = "N", value_parser = limit)]
     limit: Option<NonZeroUsize>,
+}
+
+fn limit(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().or(Err("expected a number of at least 1"))
 }
 
 /// The children that a [`Paging`] selects.
@@ -32,34 +43,6 @@ pub(super) struct Page {
 }
 
 impl Paging {
-    /// Adds the options to `pogo children`.
-    pub(crate) fn augment(pogo: Command) -> Command {
-        let option =
-            |name: &'static str, value: &'static str| Arg::new(name).long(name).value_name(value);
-        let prefix =
-            option("prefix", "PREFIX").help("List only children whose ids begin with this text");
-        let after = option("after", "ID")
-            .help("List only children whose ids sort after this one")
-            .value_parser(|text: &str| ChildId::new(exact_name(text)));
-        let limit = option("limit", "N")
-            .help("List at most N children, and say on stderr if there are more")
-            .value_parser(|text: &str| {
-                text.parse::<NonZeroUsize>().or(Err("expected a number of at least 1"))
-            });
-
-        pogo.mut_subcommand("children", |children| children.args([prefix, after, limit]))
-    }
-
-    /// Reads the options that [`Self::augment`] has added.
-    pub(crate) fn of(pogo: &ArgMatches) -> Self {
-        let Some(("children", given)) = pogo.subcommand() else { return Self::default() };
-        Self {
-            prefix: given.get_one::<String>("prefix").map(|prefix| exact_name(prefix)),
-            after: given.get_one("after").cloned(),
-            limit: given.get_one("limit").copied(),
-        }
-    }
-
     pub(super) fn is_everything(&self) -> bool {
         *self == Self::default()
     }

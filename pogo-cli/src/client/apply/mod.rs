@@ -13,7 +13,7 @@ mod rolling;
 
 use pogo::{ChildId, Restart, Status};
 
-pub use self::options::{ApplyArgs, DeployArgs};
+pub use self::options::ApplyArgs;
 use self::{
     interruption::until_signal,
     plan::Plan,
@@ -21,6 +21,7 @@ use self::{
 };
 use super::{
     api::Client,
+    options::WAIT_HEALTHY_FOR,
     outcome::{Answered, ClientError},
     printing::{names, note},
     rollout::{
@@ -30,14 +31,13 @@ use super::{
         watch::{Role, Times, Watch},
     },
     scheduled_runs,
-    wait_options::WAIT_HEALTHY_FOR,
 };
 use crate::text::SpecFiles;
 
 const WAIT_INTERRUPTED: &str = "the wait was interrupted: all specs are applied, but they are not verified and \
                                 nothing is pruned; run the same command again to continue";
 
-pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
+pub(super) async fn run(args: &ApplyArgs) -> Result<Answered, ClientError> {
     let client = &Client::of(&args.target)?.wait_for_startup();
     let files = read(args)?;
     let cluster = Cluster::connect(client, args.set.as_deref()).await?;
@@ -45,7 +45,7 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     let before = cluster.children().await?;
     let unrunnable = cluster.check(&files.specs).await?;
     let specs: Vec<_> = files.specs.iter().collect();
-    let report = cluster.apply(&specs, args.apply.dry_run || args.rolling.is_some()).await?;
+    let report = cluster.apply(&specs, args.dry_run || args.rolling.is_some()).await?;
     let mut plan = Plan::new(&report, &files, unrunnable);
 
     for warning in &plan.warnings {
@@ -56,7 +56,7 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     if waits {
         warn_of_paused(&files, &before);
     }
-    if args.apply.dry_run {
+    if args.dry_run {
         plan.preview(&report.previous, &files.specs);
     }
 
@@ -78,8 +78,7 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     }
 
     // Print the changes that were made, even if the agent fails during pruning.
-    let pruned =
-        prune::run(&cluster, &files, &before, args.apply.prune, &mut record, &mut plan).await;
+    let pruned = prune::run(&cluster, &files, &before, args.prune, &mut record, &mut plan).await;
     client.show(&plan, Plan::to_text)?;
     pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
 }
@@ -126,7 +125,7 @@ async fn report_changes(
 /// Waits until all children in the files are healthy with the specs that were applied.
 async fn wait(
     cluster: &Cluster<'_>,
-    args: &DeployArgs,
+    args: &ApplyArgs,
     files: &SpecFiles,
     before: &Children,
     plan: &mut Plan,
@@ -156,7 +155,7 @@ fn warn_of_paused(files: &SpecFiles, children: &Children) {
 }
 
 /// Reads the files, and rejects input that would destroy children or their secrets.
-fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
+fn read(args: &ApplyArgs) -> Result<SpecFiles, ClientError> {
     let paths = args.paths();
     if paths.is_empty() {
         return Err(ClientError::Usage(
@@ -167,7 +166,7 @@ fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
     let files =
         SpecFiles::read(&paths).map_err(|(path, reason)| ClientError::File { path, reason })?;
     for path in &files.empty {
-        if args.apply.prune {
+        if args.prune {
             let reason = "no specs found, so --prune could stop children by mistake; nothing was \
                           changed. Restore or remove this path, or use `pogo stop`";
             return Err(ClientError::File { path: path.clone(), reason: reason.to_owned() });

@@ -9,35 +9,24 @@ use std::{
 use clap::{ArgGroup, Args};
 
 use crate::{
-    client::{
-        options::Target,
-        wait_options::{DEFAULT_TIMEOUT, batch_size},
-    },
+    client::options::{DEFAULT_TIMEOUT, Target, batch_size},
     text::{duration, option_name},
 };
 
-/// The basic options of `pogo apply`.
-#[derive(Debug, Clone, Args)]
+/// Options of `pogo apply`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
 pub struct ApplyArgs {
     /// Spec files or directories; use - for standard input
-    #[arg(required = true, value_name = "FILE|DIR")]
-    pub paths: Vec<PathBuf>,
+    #[arg(required_unless_present = "wait", value_name = "FILE|DIR")]
+    paths: Vec<PathBuf>,
     /// Stop the children that the files do not define, except on-demand children and those of other sets.
     /// Finished jobs are remembered, so that they do not run again
     #[arg(long)]
-    pub prune: bool,
+    pub(super) prune: bool,
     /// Print the planned changes, field by field, without applying them
     #[arg(long)]
-    pub dry_run: bool,
-}
-
-/// All options of `pogo apply`.
-#[derive(Debug, Args)]
-#[command(group = ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
-#[command(mut_arg("paths", |arg| arg.required(false).required_unless_present("wait")))]
-pub struct DeployArgs {
-    #[command(flatten)]
-    pub(super) apply: ApplyArgs,
+    pub(super) dry_run: bool,
     /// Put the children into this set, and limit --prune to it
     #[arg(long, value_name = "NAME", value_parser = option_name)]
     pub(super) set: Option<String>,
@@ -63,13 +52,9 @@ pub(super) enum Wait {
     Path(PathBuf),
 }
 
-impl DeployArgs {
-    pub(in crate::client) const fn new(apply: ApplyArgs, target: Target) -> Self {
-        Self { apply, set: None, rolling: None, wait: None, healthy_for: None, target }
-    }
-
+impl ApplyArgs {
     pub(super) fn paths(&self) -> Vec<PathBuf> {
-        let mut paths = self.apply.paths.clone();
+        let mut paths = self.paths.clone();
         if let Some(Wait::Path(path)) = &self.wait {
             paths.insert(0, path.clone());
         }

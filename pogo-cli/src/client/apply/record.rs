@@ -6,7 +6,7 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec, cluster::MemberName};
 use serde::{Deserialize, Serialize};
 
-use super::{heartbeat::Heartbeat, options::DeployArgs};
+use super::{heartbeat::Heartbeat, options::ApplyArgs};
 use crate::{
     client::{
         outcome::ClientError,
@@ -63,7 +63,7 @@ pub(super) struct Change {
 }
 
 impl Record {
-    pub(super) fn new(args: &DeployArgs) -> Self {
+    pub(super) fn new(args: &ApplyArgs) -> Self {
         let finished = args.rolling.is_none();
         Self { set: args.set.clone(), rolling: args.rolling, finished, ..Self::default() }
     }

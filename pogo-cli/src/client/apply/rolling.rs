@@ -12,7 +12,7 @@ use pogo_http::status::is_healthy;
 
 use super::{
     interruption::until_signal,
-    options::DeployArgs,
+    options::ApplyArgs,
     plan::Plan,
     preflight,
     record::{Record, Specs},
@@ -40,7 +40,7 @@ use crate::{
 /// ends after the checks that precede the first change.
 pub(super) async fn deploy(
     cluster: &Cluster<'_>,
-    args: &DeployArgs,
+    args: &ApplyArgs,
     batch_size: NonZeroUsize,
     files: &SpecFiles,
     preview: Report,

@@ -11,9 +11,9 @@ use super::{
 };
 use crate::client::{
     api::Client,
+    options::{WAIT_HEALTHY_FOR, WaitOptions},
     outcome::{ClientError, is_absent},
     queries::read_spec,
-    wait_options::{WAIT_HEALTHY_FOR, WaitOptions},
 };
 
 /// Waits until changed children are healthy. Those of earlier batches must stay healthy.
@@ -33,7 +33,7 @@ impl<'a> Verifier<'a> {
         options: WaitOptions,
         ids: &[String],
     ) -> Result<Option<Self>, ClientError> {
-        let Some(timeout) = options.wait else { return Ok(None) };
+        let Some(timeout) = options.timeout() else { return Ok(None) };
 
         let cluster = Cluster::connect(client, None).await?;
         let healthy_for = match options.healthy_for {

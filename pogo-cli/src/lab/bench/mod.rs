@@ -23,10 +23,8 @@ use pogo::{
 };
 use pogo_core::membership::MembershipError;
 
-pub(crate) use self::options::BenchCommand;
 pub use self::options::{BenchArgs, Scenario};
 use self::{
-    options::{ENTITIES, StateOptions},
     report::{Printer, Row},
     traffic::Meter,
     trial::Plan,
@@ -181,29 +179,17 @@ impl BenchError {
 /// # Errors
 /// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
 pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
-    run_with(BenchCommand {
-        args,
-        state: StateOptions::default(),
-        is_entities: false,
-        is_sharded: false,
-    })
-    .await
-}
-
-/// Like [`run`], with all flags of the command line.
-pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchError> {
-    let plan = plan(&command)?;
+    let plan = plan(&args)?;
     let mut interrupts = Interrupts::listen()?;
 
     #[cfg(feature = "postgres")]
-    if command.is_sharded {
+    if args.scenario == Scenario::Sharded {
         return tokio::select! {
-            outcome = sharded::run(&plan, &command) => outcome.map(|()| Verdict::Kept),
+            outcome = sharded::run(&plan, &args) => outcome.map(|()| Verdict::Kept),
             () = interrupts.next() => Err(BenchError::Interrupted),
         };
     }
 
-    let BenchCommand { args, state, is_entities, .. } = command;
     let mut printer = Printer::new(args.json);
     let mut verdict = Verdict::Kept;
     for number in 1..=args.trials {
@@ -215,12 +201,12 @@ pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchErro
             verdict = Verdict::Broken;
         }
         printer.add(Row {
-            scenario: if is_entities { ENTITIES.to_owned() } else { args.scenario.to_string() },
+            scenario: args.scenario.to_string(),
             backend: plan.template.scheme().to_owned(),
             nodes: args.nodes,
             children: args.children,
-            state_bytes: state.state_bytes,
-            callers: state.callers,
+            state_bytes: args.state_bytes,
+            callers: args.callers,
             max_load: args.max_load.map(MaxLoad::factor),
             trial: number,
             results,
@@ -230,11 +216,11 @@ pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchErro
     Ok(verdict)
 }
 
-fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
-    let args = &command.args;
-    let state = command.state;
-    let is_entities = command.is_entities;
+fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     let scenario = args.scenario;
+    let is_entities = scenario == Scenario::Entities;
+    let is_sharded = scenario == Scenario::Sharded;
+
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
     }
@@ -242,23 +228,23 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
     if args.nodes < least {
         return Err(BenchError::Nodes { scenario, least });
     }
-    if command.is_sharded && (args.children == 0 || !args.backend.starts_with("postgres")) {
+    if is_sharded && (args.children == 0 || !args.backend.starts_with("postgres")) {
         return Err(BenchError::Sharded);
     }
-    if state.rows.is_some() && !command.is_sharded {
+    if args.rows.is_some() && !is_sharded {
         return Err(BenchError::Rows);
     }
-    if state.only.is_some() && !command.is_sharded {
+    if args.only.is_some() && !is_sharded {
         return Err(BenchError::Only);
     }
     if args.children == 0 && scenario != Scenario::Idle && !is_entities {
         return Err(BenchError::Children { scenario });
     }
-    if state.state_bytes.is_some() && scenario != Scenario::Rolling && !is_entities {
+    if args.state_bytes.is_some() && scenario != Scenario::Rolling && !is_entities {
         return Err(BenchError::Stateless);
     }
-    let has_callers = is_entities || command.is_sharded;
-    if state.callers.is_some() && !has_callers {
+    let has_callers = is_entities || is_sharded;
+    if args.callers.is_some() && !has_callers {
         return Err(BenchError::Callers);
     }
     if args.looks < Duration::from_secs(1) {
@@ -277,14 +263,13 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
     Ok(Plan {
         program,
         scenario,
-        is_entities,
         #[cfg(any(feature = "etcd", feature = "redis"))]
         backend,
         template,
         nodes: args.nodes,
         children: args.children,
-        state_bytes: state.state_bytes,
-        callers: state.callers,
+        state_bytes: args.state_bytes,
+        callers: args.callers,
         looks: args.looks,
         max_load: args.max_load,
         meter,

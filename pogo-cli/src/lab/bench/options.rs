@@ -2,11 +2,7 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use clap::{
-    ArgMatches, Args, Command, FromArgMatches, ValueEnum,
-    builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
-    value_parser,
-};
+use clap::{Args, ValueEnum, value_parser};
 use pogo::backend::placement::MaxLoad;
 
 use crate::text::{backend, duration, parsed};
@@ -87,11 +83,6 @@ pub struct BenchArgs {
     /// Print one JSON object per trial
     #[arg(long)]
     pub json: bool,
-}
-
-/// The flags that [`BenchArgs`] cannot gain without breaking its users.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct StateOptions {
     /// Size of each child's state in the `rolling` and `entities` scenarios, up to 1000000
     /// [default: a few bytes in `rolling`, 100 in `entities`]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
@@ -117,63 +108,6 @@ pub(super) enum Part {
     Joins,
 }
 
-// The names of the scenarios that `Scenario` cannot gain without breaking its users.
-pub(super) const ENTITIES: &str = "entities";
-pub(super) const SHARDED: &str = "sharded";
-
-/// The complete command line of `pogo bench`.
-#[derive(Debug, Clone)]
-pub(crate) struct BenchCommand {
-    pub(super) args: BenchArgs,
-    pub(super) state: StateOptions,
-    /// Whether the scenario is `entities`. If so, `args.scenario` is `Start`, which also needs only
-    /// one agent.
-    pub(super) is_entities: bool,
-    /// The same for `sharded`.
-    pub(super) is_sharded: bool,
-}
-
-impl BenchCommand {
-    fn accept_all_scenarios(command: Command) -> Command {
-        let entities = PossibleValue::new(ENTITIES).help(
-            "Measure calls to entities, and wakes, checkpoints and a join with many idle children",
-        );
-        let sharded = PossibleValue::new(SHARDED)
-            .help("Compare sharded entities on PostgreSQL with children and plain SQL");
-        let others = Scenario::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-        let parser = PossibleValuesParser::new(others.chain([entities, sharded]))
-            .map(|name: String| Scenario::from_str(&name, true).unwrap_or(Scenario::Start));
-        command.mut_arg("scenario", |arg| arg.value_parser(parser))
-    }
-}
-
-impl Args for BenchCommand {
-    fn augment_args(cmd: Command) -> Command {
-        Self::accept_all_scenarios(BenchArgs::augment_args(StateOptions::augment_args(cmd)))
-    }
-
-    fn augment_args_for_update(cmd: Command) -> Command {
-        Self::augment_args(cmd)
-    }
-}
-
-impl FromArgMatches for BenchCommand {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let scenario = matches.get_raw("scenario").and_then(|mut values| values.next());
-        Ok(Self {
-            args: BenchArgs::from_arg_matches(matches)?,
-            state: StateOptions::from_arg_matches(matches)?,
-            is_entities: scenario.is_some_and(|name| name.eq_ignore_ascii_case(ENTITIES)),
-            is_sharded: scenario.is_some_and(|name| name.eq_ignore_ascii_case(SHARDED)),
-        })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
 /// A benchmark scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
@@ -191,13 +125,17 @@ pub enum Scenario {
     Heal,
     /// Restart every agent in turn while calling stateful children
     Rolling,
+    /// Measure calls to entities, and wakes, checkpoints and a join with many idle children
+    Entities,
+    /// Compare sharded entities on PostgreSQL with children and plain SQL
+    Sharded,
 }
 
 impl Scenario {
     /// Returns the minimum number of agents for this scenario.
     pub(super) const fn min_nodes(self) -> u16 {
         match self {
-            Self::Start | Self::Idle => 1,
+            Self::Start | Self::Idle | Self::Entities | Self::Sharded => 1,
             Self::Failover | Self::Join | Self::Acknowledged | Self::Heal | Self::Rolling => 2,
         }
     }
@@ -213,6 +151,8 @@ impl fmt::Display for Scenario {
             Self::Acknowledged => "acknowledged",
             Self::Heal => "heal",
             Self::Rolling => "rolling",
+            Self::Entities => "entities",
+            Self::Sharded => "sharded",
         })
     }
 }

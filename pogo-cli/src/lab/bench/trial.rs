@@ -33,8 +33,6 @@ pub(super) struct Plan {
     /// The pogo binary that runs the agents.
     pub(super) program: PathBuf,
     pub(super) scenario: Scenario,
-    /// Whether to run the `entities` scenario instead of `scenario`.
-    pub(super) is_entities: bool,
     /// The backend URL, for direct writes to the store.
     #[cfg(any(feature = "etcd", feature = "redis"))]
     pub(super) backend: String,
@@ -79,10 +77,10 @@ impl Plan {
     pub(super) async fn run(&self, number: u32) -> Result<Measurements, BenchError> {
         let ledger = Ledger::default();
         let mut fleet = self.fleet(&number.to_string(), ledger.clone())?;
-        let is_stateful = self.scenario == Scenario::Rolling || self.is_entities;
+        let is_stateful = matches!(self.scenario, Scenario::Rolling | Scenario::Entities);
         fleet.flags.extend(is_stateful.then(|| "--counters".to_owned()));
         let names: Vec<_> = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
-        if self.is_entities {
+        if self.scenario == Scenario::Entities {
             let results = Box::pin(self.entities(&mut fleet, &names)).await?;
             fleet.kill_all().await?;
             let fleet = self.fleet(&format!("{number}-wallets"), ledger)?;
@@ -101,6 +99,8 @@ impl Plan {
             Scenario::Acknowledged => trial.acknowledged(number).await,
             Scenario::Heal => trial.heal(number).await,
             Scenario::Rolling => trial.rolling().await,
+            // `entities` has returned above, and `sharded` gets here only in a build without PostgreSQL.
+            Scenario::Entities | Scenario::Sharded => Err(BenchError::Sharded),
         }?;
         trial.fleet.read_spans()?;
         let results = Measurements {

@@ -34,7 +34,6 @@ use tokio::{
 };
 
 pub use self::options::DemoArgs;
-pub(crate) use self::options::DemoCommand;
 use self::{
     cluster::DemoCluster,
     event::Event,
@@ -134,15 +133,10 @@ const FRAME: Duration = Duration::from_millis(200);
 /// # Errors
 /// Returns [`DemoError`] if the options are invalid or the cluster fails. Nothing is left running.
 pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
-    run_with(DemoCommand { args, wallets: false }).await
-}
-
-/// Like [`run`], with all flags of the command line.
-pub(crate) async fn run_with(command: DemoCommand) -> Result<Verdict, DemoError> {
-    if command.wallets {
-        Box::pin(run_wallets(&command.args)).await
+    if args.wallets {
+        Box::pin(run_wallets(&args)).await
     } else {
-        Box::pin(run_monitors(&command.args)).await
+        Box::pin(run_monitors(&args)).await
     }
 }
 

@@ -63,6 +63,9 @@ pub struct DemoArgs {
     /// Print events as JSON lines: ready, killed, failover, summary, and audit with --wallets
     #[arg(long)]
     pub json: bool,
+    /// Run wallets with transfers instead of service monitors, and check their total
+    #[arg(long, conflicts_with = "services")]
+    pub wallets: bool,
 }
 
 impl DemoArgs {
@@ -70,15 +73,4 @@ impl DemoArgs {
     pub(super) fn kill_interval(&self) -> Option<Duration> {
         Some(self.kill_every).filter(|every| !every.is_zero())
     }
-}
-
-// The complete command line, with the flags that `DemoArgs` cannot gain without breaking its users.
-// A doc comment here would replace the help text.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct DemoCommand {
-    #[command(flatten)]
-    pub(super) args: DemoArgs,
-    /// Run wallets with transfers instead of service monitors, and check their total
-    #[arg(long, conflicts_with = "services")]
-    pub(super) wallets: bool,
 }

@@ -22,6 +22,7 @@ use crate::{
             record::{Change, Record},
         },
         options::Target,
+        options::{DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size, wait_time},
         outcome::{Answered, ClientError},
         printing::{names, note},
         readiness::is_suspended,
@@ -31,7 +32,6 @@ use crate::{
             watch::{Role, Times},
         },
         scheduled_runs,
-        wait_options::{DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size, wait_time},
     },
     text::{REPLICA_OF, duration},
 };

@@ -19,7 +19,7 @@ use self::{
     server::Server,
     table::Table,
 };
-use super::{BenchCommand, BenchError, options::Part, trial::Plan};
+use super::{BenchArgs, BenchError, options::Part, trial::Plan};
 use crate::{
     kinds::{entity_load::CALLERS, tally::Tallies},
     run_tracker::Ledger,
@@ -49,17 +49,17 @@ struct Costs {
 }
 
 /// Runs all trials, and prints a table for each.
-pub(super) async fn run(plan: &Plan, command: &BenchCommand) -> Result<(), BenchError> {
-    let server = Server::open(&command.args.backend).await.map_err(failed("connection"))?;
+pub(super) async fn run(plan: &Plan, args: &BenchArgs) -> Result<(), BenchError> {
+    let server = Server::open(&args.backend).await.map_err(failed("connection"))?;
     let callers = plan.callers.unwrap_or(CALLERS);
     let time = plan.looks.min(MAX_PHASE_TIME);
-    let rows = command.state.rows.unwrap_or(DEFAULT_ROWS);
+    let rows = args.rows.unwrap_or(DEFAULT_ROWS);
 
-    for number in 1..=command.args.trials {
+    for number in 1..=args.trials {
         let mut trial =
             Trial { plan, server: &server, number, callers, time, table: Table::new(number) };
-        let outcome = Box::pin(trial.compare_all(rows, command.state.only)).await;
-        trial.table.print(command.args.json)?;
+        let outcome = Box::pin(trial.compare_all(rows, args.only)).await;
+        trial.table.print(args.json)?;
         outcome?;
     }
     Ok(())
