@@ -7,7 +7,7 @@ use clap_complete::{Shell, generate};
 
 /// Prints a shell completion script; load it with `source <(pogo completions bash)`
 #[derive(Debug, Clone, Args)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Shell to generate the script for
     #[arg(value_enum)]
     pub shell: Shell,
@@ -17,7 +17,7 @@ pub struct CompletionsArgs {
 ///
 /// # Errors
 /// Fails if writing to stdout fails.
-pub fn run(args: &CompletionsArgs, mut command: Command) -> io::Result<()> {
+pub(crate) fn run(args: &CompletionsArgs, mut command: Command) -> io::Result<()> {
     let mut text = Vec::new();
     generate(args.shell, &mut command, "pogo", &mut text);
     match io::stdout().write_all(&text) {

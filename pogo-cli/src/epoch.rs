@@ -20,7 +20,7 @@ use serde_json::json;
 /// `pogo epoch --backend etcd://10.0.0.1/shop --bump --to 7`. All members then rejoin, and strict
 /// children start after one lease period.
 #[derive(Debug, Clone, Args)]
-pub struct EpochArgs {
+pub(crate) struct EpochArgs {
     /// etcd, Redis or PostgreSQL backend URL that the members use
     #[arg(long, value_name = "URL", env = "POGO_BACKEND", hide_env_values = true)]
     pub backend: String,
@@ -37,8 +37,7 @@ pub struct EpochArgs {
 
 /// An error from `pogo epoch`. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EpochError {
+pub(crate) enum EpochError {
     /// The backend URL is invalid.
     #[error(transparent)]
     Backend(#[from] BackendError),
@@ -55,7 +54,7 @@ pub enum EpochError {
 
 impl EpochError {
     /// Returns whether this is a usage error, such as an invalid option or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         match self {
             Self::Backend(_) | Self::NoStore(_) => true,
             Self::Etcd(error) => matches!(error, Refused::Unknown | Refused::NotHigher { .. }),
@@ -68,7 +67,7 @@ impl EpochError {
 ///
 /// # Errors
 /// Returns [`EpochError`] if the backend has no epoch or the request fails.
-pub async fn run(args: EpochArgs) -> Result<(), EpochError> {
+pub(crate) async fn run(args: EpochArgs) -> Result<(), EpochError> {
     let epoch = epoch(&args).await?;
     let text = match (args.json, epoch) {
         (true, epoch) => json!({ "epoch": epoch }).to_string(),

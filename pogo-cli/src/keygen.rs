@@ -21,7 +21,7 @@ use pogo::{
 /// Members reload the file, which may hold several keys. To rotate a key, finish each step on all
 /// members before the next: append the new key, move it to the top, and remove the old key.
 #[derive(Debug, Clone, Args)]
-pub struct KeygenArgs {
+pub(crate) struct KeygenArgs {
     /// Write the key into this new file instead of to standard output
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
@@ -34,7 +34,7 @@ pub struct KeygenArgs {
 ///
 /// Pass the file that the member's backend URL references as `key`.
 #[derive(Debug, Clone, Args)]
-pub struct PeerIdArgs {
+pub(crate) struct PeerIdArgs {
     /// The member's key file
     #[arg(value_name = "FILE")]
     pub key: PathBuf,
@@ -45,8 +45,7 @@ pub struct PeerIdArgs {
 
 /// An error from generating, writing or reading a key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum KeygenError {
+pub(crate) enum KeygenError {
     /// Generating the key failed.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -75,7 +74,7 @@ pub enum KeygenError {
 
 impl KeygenError {
     /// Returns whether this is a usage error, such as an invalid option or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::NotBuiltIn(_))
     }
 }
@@ -84,7 +83,7 @@ impl KeygenError {
 ///
 /// # Errors
 /// Fails if the key cannot be generated or written. An existing file is never overwritten.
-pub fn run(args: &KeygenArgs) -> Result<(), KeygenError> {
+pub(crate) fn run(args: &KeygenArgs) -> Result<(), KeygenError> {
     let text = if args.libp2p { of_peer()? } else { Key::generate()?.to_text() + "\n" };
     let Some(path) = &args.out else { return Ok(io::stdout().write_all(text.as_bytes())?) };
     write_new(path, &text).map_err(|error| {
@@ -100,7 +99,7 @@ pub fn run(args: &KeygenArgs) -> Result<(), KeygenError> {
 ///
 /// # Errors
 /// Fails if the file is unreadable or is not a libp2p key.
-pub fn peer_id(args: &PeerIdArgs) -> Result<(), KeygenError> {
+pub(crate) fn peer_id(args: &PeerIdArgs) -> Result<(), KeygenError> {
     let id = id_of(&args.key)?;
     let text = if args.json { serde_json::json!({ "peer_id": id }).to_string() } else { id };
     Ok(writeln!(io::stdout(), "{text}")?)

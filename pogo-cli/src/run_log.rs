@@ -14,13 +14,12 @@ use std::{
 };
 
 use pogo::{Child, ChildContext, ChildError, ChildId, Exit, child::AllowList};
+use pogo_http::clock::monotonic;
 use serde::Serialize;
-
-use crate::clock::monotonic;
 
 /// A cloneable writer of run start and end records. The default value discards them.
 #[derive(Debug, Clone, Default)]
-pub struct SpanLog(Option<Arc<Log>>);
+pub(crate) struct SpanLog(Option<Arc<Log>>);
 
 #[derive(Debug)]
 struct Log {
@@ -42,7 +41,7 @@ impl SpanLog {
     ///
     /// # Errors
     /// Fails if the file cannot be opened.
-    pub fn append_to(path: &Path) -> io::Result<Self> {
+    pub(crate) fn append_to(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
         Ok(Self(Some(Arc::new(Log { file, runs: AtomicU64::new(0) }))))
     }
@@ -85,14 +84,14 @@ impl Drop for Span {
 
 /// Wraps the child kind `C` and records when each run starts and ends.
 #[derive(Debug, Clone)]
-pub struct Recorded<C> {
+pub(crate) struct Recorded<C> {
     child: C,
     spans: SpanLog,
 }
 
 impl<C> Recorded<C> {
     /// Wraps `child` so that its runs are recorded in `spans`.
-    pub const fn new(child: C, spans: SpanLog) -> Self {
+    pub(crate) const fn new(child: C, spans: SpanLog) -> Self {
         Self { child, spans }
     }
 }

@@ -2,7 +2,7 @@
 
 /// Whether the cluster's guarantees held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// No child was lost or ran twice.
     Kept,
     /// A child was lost or ran twice.

@@ -10,24 +10,15 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[doc(hidden)]
 pub mod client;
 pub mod clock;
 pub mod display;
-#[doc(hidden)]
 pub mod folding;
 pub mod kinds;
 pub mod redaction;
-#[doc(hidden)]
 pub mod spool;
 pub mod status;
 pub mod text;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `display`")]
-pub mod words {
-    pub use crate::display::*;
-}
 
 mod auth;
 mod dashboard;

@@ -341,7 +341,6 @@ pub fn unhealthy(child: &ChildInfo) -> Option<String> {
 
 /// Returns whether a child is running and able to do its work, as deploys and the status of services require. The health
 /// of a monitor or schedule describes its target or last run, so it does not count. Neither does the size of an entity.
-#[doc(hidden)]
 pub fn is_healthy(child: &ChildInfo) -> bool {
     child.status == Status::Running
         && internal::is_able_to_work(

@@ -23,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Returns `None` if this is not PID 1 or the child cannot be spawned. The caller then runs the
 /// program directly.
 #[cfg(target_os = "linux")]
-pub fn stand_in() -> Option<ExitCode> {
+pub(crate) fn stand_in() -> Option<ExitCode> {
     if std::process::id() != 1 {
         return None;
     }
@@ -33,7 +33,7 @@ pub fn stand_in() -> Option<ExitCode> {
 
 /// Returns `None`: the init process is only needed on Linux.
 #[cfg(not(target_os = "linux"))]
-pub const fn stand_in() -> Option<std::process::ExitCode> {
+pub(crate) const fn stand_in() -> Option<std::process::ExitCode> {
     None
 }
 

@@ -23,7 +23,7 @@ use std::{
     path::PathBuf,
 };
 
-pub use pogo::http::TokenError;
+pub(crate) use pogo::http::TokenError;
 use pogo::{
     Stopped, Supervisor,
     http::{Interface, Token, Tokens},
@@ -31,7 +31,7 @@ use pogo::{
 use serde::Serialize;
 use tokio::{net::TcpListener, task::spawn_blocking};
 
-pub use self::{container_init::stand_in, options::AgentArgs};
+pub(crate) use self::{container_init::stand_in, options::AgentArgs};
 use self::{
     lifecycle::{End, Lifecycle},
     log::Log,
@@ -57,8 +57,7 @@ use crate::{
 
 /// An error from starting or running an agent.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum AgentError {
+pub(crate) enum AgentError {
     /// The configuration is unreadable or invalid. Nothing was started.
     #[error("{}{reason}", path.display())]
     Settings {
@@ -112,7 +111,7 @@ pub enum AgentError {
 
 impl AgentError {
     /// Returns whether this is a usage error, such as an invalid option or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         match self {
             Self::Settings { .. } | Self::Token(_) | Self::NoToken { .. } | Self::Spans { .. } => {
                 true
@@ -149,8 +148,7 @@ fn advice(error: &io::Error) -> &'static str {
 
 /// How an agent exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Departure {
+pub(crate) enum Departure {
     /// The agent left. Each child either moved or had no other eligible member.
     Left,
     /// The agent left, but some children were not taken over in time, or their specs were lost
@@ -176,7 +174,7 @@ struct Ready<'a> {
 ///
 /// # Errors
 /// Returns [`AgentError`] if startup fails or the supervisor stops. Nothing is left running.
-pub async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
+pub(crate) async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
     privacy::protect()?;
     let log = Log::begin();
     open_files::raise_limit();

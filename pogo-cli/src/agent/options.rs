@@ -46,7 +46,7 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// `POGO_OTLP_HEADERS`.
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub struct AgentArgs {
+pub(crate) struct AgentArgs {
     /// Member name; keep it stable across restarts [default: from the backend URL, or the host
     /// name]
     #[arg(long, env = "POGO_NAME", value_name = "NAME", value_parser = option_name)]

@@ -14,7 +14,7 @@ use crate::text::duration;
 
 /// Commands that use an agent's HTTP API.
 #[derive(Debug, Subcommand)]
-pub enum ClientCommand {
+pub(crate) enum ClientCommand {
     /// Lists cluster members, including those that failed or left in the last hour
     Members {
         /// Include departed members in --json output (the table always includes them)

@@ -29,7 +29,7 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
     override_usage = "pogo trigger [OPTIONS] <ID>",
     help_template = "{about-with-newline}\n{usage-heading} {usage}\n\nArguments:\n  <ID>  Child id\n\n{all-args}"
 )]
-pub struct TriggerArgs {
+pub(crate) struct TriggerArgs {
     /// Child id
     #[arg(required_unless_present = "wait", hide = true)]
     id: Option<String>,

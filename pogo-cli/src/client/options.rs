@@ -21,7 +21,7 @@ pub(super) const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
 
 /// Connection and output options shared by all client commands.
 #[derive(Debug, Clone, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// Address (HOST:PORT) or URL of the agent's HTTP API, with its path prefix if it has one; a dashboard link also
     /// supplies the token
     #[arg(long, env = "POGO_HTTP", hide_env_values = true, value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
@@ -41,7 +41,7 @@ pub struct Target {
 
 /// Filters for `pogo children`. A child must match all of them.
 #[derive(Debug, Clone, Default, Args)]
-pub struct ChildFilter {
+pub(crate) struct ChildFilter {
     /// Filter by kind; repeat to match any of several
     #[arg(long = "kind", value_name = "KIND")]
     pub kinds: Vec<String>,
@@ -58,7 +58,7 @@ pub struct ChildFilter {
 
 /// Options of `pogo start`.
 #[derive(Debug, Clone, Args)]
-pub struct StartArgs {
+pub(crate) struct StartArgs {
     /// Child id, unique in the cluster
     #[arg(required_unless_present = "file")]
     pub id: Option<String>,
@@ -82,7 +82,7 @@ pub struct StartArgs {
 
 /// The spec fields of a child, other than its id and kind.
 #[derive(Debug, Clone, Args)]
-pub struct SpecArgs {
+pub(crate) struct SpecArgs {
     /// Arguments for the child, as JSON
     #[arg(long, value_name = "JSON", default_value = "null")]
     pub args: String,
@@ -114,7 +114,7 @@ pub struct SpecArgs {
 
 /// The spec fields that `pogo replace` can change.
 #[derive(Debug, Clone, Args)]
-pub struct ReplaceArgs {
+pub(crate) struct ReplaceArgs {
     /// New kind
     #[arg(long, value_name = "KIND")]
     pub kind: Option<String>,
@@ -140,7 +140,7 @@ pub struct ReplaceArgs {
 
 /// The soft placement rules of a child.
 #[derive(Debug, Clone, Args)]
-pub struct PlacementArgs {
+pub(crate) struct PlacementArgs {
     /// Run on a member with this label if possible; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub prefer: Vec<(String, String)>,
@@ -235,7 +235,7 @@ fn cost(text: &str) -> Result<u16, &'static str> {
 
 /// The restart policy, as a command-line value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum When {
+pub(crate) enum When {
     /// Always restart
     Permanent,
     /// Restart only after a failure

@@ -14,8 +14,7 @@ use crate::text::{NameError, printable_lines};
 
 /// An error from a client command.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ClientError {
+pub(crate) enum ClientError {
     /// The agent returned an error response. Its message states whether anything was changed.
     #[error("{error}")]
     Refused {
@@ -69,7 +68,6 @@ pub enum ClientError {
     Ended(String),
     /// Ctrl-C or SIGTERM ended a deploy or rollback. What it has left has been printed.
     #[error("interrupted by signal {signal}")]
-    #[non_exhaustive]
     Interrupted {
         /// The signal's number.
         signal: u8,
@@ -120,7 +118,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Returns whether this is a usage error, such as an invalid argument or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         #[cfg(feature = "tls")]
         if matches!(self, Self::Authority(_)) {
             return true;
@@ -160,8 +158,7 @@ pub(super) fn is_absent(error: &ClientError) -> bool {
 
 /// The result of a client command that ran to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Answered {
+pub(crate) enum Answered {
     /// The command succeeded.
     Done,
     /// At least one request was refused or has an unknown outcome. The errors have been printed.

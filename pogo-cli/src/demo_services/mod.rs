@@ -12,7 +12,7 @@ use std::{
 use serde::Deserialize;
 use toml::Spanned;
 
-pub use self::samples::LocalServices;
+pub(crate) use self::samples::LocalServices;
 use crate::{
     kinds::service_monitor::{Service, Settings},
     text::{from_toml, limits, name, position, read as read_text},

@@ -20,7 +20,7 @@ use crate::kinds::service_monitor::{Service, ServiceError, Target};
 
 /// Running sample services, which stop when this is dropped.
 #[derive(Debug)]
-pub struct LocalServices {
+pub(crate) struct LocalServices {
     services: Vec<Service>,
     servers: JoinSet<()>,
 }
@@ -41,7 +41,7 @@ impl LocalServices {
     ///
     /// # Errors
     /// Fails if a loopback port cannot be bound.
-    pub async fn open(interval: Duration) -> io::Result<Self> {
+    pub(crate) async fn open(interval: Duration) -> io::Result<Self> {
         let mut local = Self { services: Vec::new(), servers: JoinSet::new() };
         for name in ["echo-1", "echo-2"] {
             let (listener, address) = listen().await?;
@@ -67,7 +67,7 @@ impl LocalServices {
     }
 
     /// Returns the monitor arguments for each service.
-    pub fn services(&self) -> &[Service] {
+    pub(crate) fn services(&self) -> &[Service] {
         &self.services
     }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// A kind of child that does nothing until it is stopped.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Idle;
+pub(crate) struct Idle;
 
 impl Child for Idle {
     const KIND: &'static str = "idle";

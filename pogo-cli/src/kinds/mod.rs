@@ -4,7 +4,7 @@ pub mod command;
 pub(crate) mod counter;
 pub(crate) mod entity;
 pub(crate) mod entity_load;
-pub mod idle;
+pub(crate) mod idle;
 #[cfg(feature = "postgres")]
 pub(crate) mod payer;
 pub mod service_monitor;

@@ -1,7 +1,7 @@
 //! Commands that start a cluster of their own to demonstrate, measure or test Pogo.
 
-pub mod bench;
-pub mod demo;
-pub mod local_cluster;
+pub(crate) mod bench;
+pub(crate) mod demo;
+pub(crate) mod local_cluster;
 #[cfg(feature = "sim")]
-pub mod sim;
+pub(crate) mod sim;

@@ -15,15 +15,15 @@ use std::{
     time::Duration,
 };
 
+use pogo_http::clock::monotonic;
 use tokio::sync::Notify;
 
 use self::timeline::Timeline;
-pub use self::timeline::{Changes, RunKey, Standing, Totals};
-use crate::clock::monotonic;
+pub(crate) use self::timeline::{Changes, RunKey, Standing, Totals};
 
 /// The start and end times of all runs. Clones share the same data.
 #[derive(Debug, Clone)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     inner: Arc<Inner>,
 }
 
@@ -38,7 +38,7 @@ struct Inner {
 /// A guard that records the end of a run when dropped.
 #[derive(Debug)]
 #[must_use = "the run ends when this is dropped"]
-pub struct RunSpan {
+pub(crate) struct RunSpan {
     ledger: Ledger,
     child: String,
     key: RunKey,
@@ -46,7 +46,7 @@ pub struct RunSpan {
 
 /// A start or end record imported from another process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// The child id.
     pub child: String,
     /// The run that the record belongs to.
@@ -61,7 +61,7 @@ pub struct Entry {
 
 /// The start or the end of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Edge {
+pub(crate) enum Edge {
     /// The run started.
     Begin,
     /// The run ended.
@@ -85,7 +85,7 @@ impl Default for Ledger {
 
 impl Ledger {
     /// Records the start of a run of `child` on `member`.
-    pub fn begin(&self, child: &str, member: &str) -> RunSpan {
+    pub(crate) fn begin(&self, child: &str, member: &str) -> RunSpan {
         let run = self.inner.next_run.fetch_add(1, Ordering::Relaxed);
         let key = RunKey { process: THIS_PROCESS, run };
         let mut timeline = self.timeline();
@@ -103,7 +103,7 @@ impl Ledger {
     }
 
     /// Imports records from other processes. Runs may arrive in any order.
-    pub fn enter(&self, entries: impl IntoIterator<Item = Entry>) {
+    pub(crate) fn enter(&self, entries: impl IntoIterator<Item = Entry>) {
         let mut timeline = self.timeline();
         for Entry { child, key, member, edge, at } in entries {
             let at = self.at(at);
@@ -117,43 +117,43 @@ impl Ledger {
     }
 
     /// Ends all runs of a process that exited at `at` on the machine's monotonic clock.
-    pub fn end_process(&self, process: u64, at: Duration) {
+    pub(crate) fn end_process(&self, process: u64, at: Duration) {
         self.timeline().end_process(process, self.at(at));
         self.inner.changed.notify_waiters();
     }
 
     /// Returns the ledger time: the time since the ledger was created.
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.at(monotonic())
     }
 
     /// Converts a reading of the machine's monotonic clock to ledger time.
-    pub fn at(&self, at: Duration) -> Duration {
+    pub(crate) fn at(&self, at: Duration) -> Duration {
         at.saturating_sub(self.inner.origin)
     }
 
     /// Counts the runs that started while another run of the same child was active.
-    pub fn overlaps(&self) -> u64 {
+    pub(crate) fn overlaps(&self) -> u64 {
         self.timeline().overlaps()
     }
 
     /// Returns the number of active runs and the time of the last change.
-    pub fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         self.timeline().totals
     }
 
     /// Returns the running children, grouped by member.
-    pub fn by_member(&self) -> BTreeMap<String, BTreeSet<String>> {
+    pub(crate) fn by_member(&self) -> BTreeMap<String, BTreeSet<String>> {
         self.timeline().by_member()
     }
 
     /// Summarizes the active runs of `children`.
-    pub fn standing<'a>(&self, children: impl IntoIterator<Item = &'a String>) -> Standing {
+    pub(crate) fn standing<'a>(&self, children: impl IntoIterator<Item = &'a String>) -> Standing {
         self.timeline().standing(children)
     }
 
     /// Summarizes the runs that started at or after the ledger time `since`.
-    pub fn changes_since(&self, since: Duration) -> Changes {
+    pub(crate) fn changes_since(&self, since: Duration) -> Changes {
         self.timeline().changes_since(since)
     }
 
@@ -161,7 +161,7 @@ impl Ledger {
     ///
     /// # Cancel safety
     /// Nothing is lost by dropping the future.
-    pub async fn all_running(&self, children: &BTreeSet<String>) -> Standing {
+    pub(crate) async fn all_running(&self, children: &BTreeSet<String>) -> Standing {
         loop {
             // Register for notification before checking, to avoid a lost wakeup.
             let mut changed = std::pin::pin!(self.inner.changed.notified());

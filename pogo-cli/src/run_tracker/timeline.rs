@@ -11,7 +11,7 @@ use std::{
 
 /// Identifies one run of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct RunKey {
+pub(crate) struct RunKey {
     /// A number that is unique to each process start.
     pub process: u64,
     /// A number that is unique among the child's runs in that process.
@@ -29,7 +29,7 @@ pub(super) struct Timeline {
 
 /// Running totals, maintained incrementally so that reading them does not disturb a benchmark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Number of active runs.
     pub open: usize,
     /// When a run last began or ended.
@@ -64,7 +64,7 @@ struct Run {
 
 /// A summary of the active runs of a set of children.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
+pub(crate) struct Standing {
     /// Number of children that are running.
     pub running: usize,
     /// The earliest start time among the running children.
@@ -77,7 +77,7 @@ pub struct Standing {
 
 /// A summary of the runs that started since a given time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Changes {
+pub(crate) struct Changes {
     /// The children that began a run.
     pub began: BTreeSet<String>,
     /// When the first run began.

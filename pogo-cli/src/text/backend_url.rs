@@ -9,7 +9,7 @@ use super::option_name;
 ///
 /// # Errors
 /// Fails only if a name contains an invisible character or the port is invalid.
-pub fn backend(text: &str) -> Result<String, String> {
+pub(crate) fn backend(text: &str) -> Result<String, String> {
     let url = BackendUrl::plain(text);
     let Some((scheme, tail)) = url.split_once("://") else { return Ok(url.to_owned()) };
     let scheme = scheme.to_ascii_lowercase();

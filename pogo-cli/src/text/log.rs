@@ -19,7 +19,7 @@ const LEVELS: [(&str, &[&str]); 6] = [
 /// # Errors
 /// Fails if `POGO_LOG` has an unknown level, which would otherwise be read as a target and hide all
 /// other messages. `RUST_LOG` is never rejected, because other programs share it.
-pub fn log_filter(default: &str) -> Result<EnvFilter, String> {
+pub(crate) fn log_filter(default: &str) -> Result<EnvFilter, String> {
     match (variable("POGO_LOG"), variable("RUST_LOG")) {
         (Some(wanted), _) => filter(&wanted),
         (None, Some(wanted)) => Ok(EnvFilter::new(wanted)),
@@ -56,7 +56,7 @@ fn directive(part: &str) -> Result<String, String> {
 }
 
 /// Converts a log event to a single line with control characters escaped.
-pub fn log_line(event: &[u8]) -> Vec<u8> {
+pub(crate) fn log_line(event: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(event);
     let mut line = printable(text.trim_end_matches('\n')).into_bytes();
     line.push(b'\n');

@@ -12,18 +12,15 @@ mod toml;
 #[cfg(feature = "yaml")]
 mod yaml;
 
-pub use pogo_http::text::*;
+pub(crate) use pogo_http::text::*;
 
-pub use self::{
+pub use self::spec_files::read_specs;
+pub(crate) use self::{
     backend_url::backend,
     log::{log_filter, log_line},
-    spec_dir::{FileFault, read_folder},
-    spec_files::{in_bodies, read_specs},
-    toml::{from_toml, position},
-};
-pub(crate) use self::{
     redact::{password_of, without_login, without_passwords},
     replicas::{REPLICA_INDEX, REPLICA_OF},
-    spec_dir::SpecFiles,
-    spec_files::in_bodies_of,
+    spec_dir::{SpecFiles, read_folder},
+    spec_files::{in_bodies, in_bodies_of},
+    toml::{from_toml, position},
 };

@@ -19,14 +19,14 @@ use super::{
 };
 
 /// The path of an invalid file and the error message.
-pub type FileFault = (PathBuf, String);
+pub(crate) type FileFault = (PathBuf, String);
 
 /// Reads specs from a file, or recursively from all JSON, YAML and TOML files in a directory. The
 /// path `-` means standard input. A spec with `replicas` yields one spec per replica.
 ///
 /// # Errors
 /// Fails if a file is unreadable or invalid, or if a child id appears twice.
-pub fn read_folder(path: &Path) -> Result<Vec<ChildSpec>, FileFault> {
+pub(crate) fn read_folder(path: &Path) -> Result<Vec<ChildSpec>, FileFault> {
     Ok(SpecFiles::read(&[path.to_owned()])?.specs)
 }
 

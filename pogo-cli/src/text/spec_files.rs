@@ -65,7 +65,7 @@ pub(super) fn specs_of(text: &str) -> Result<Vec<Value>, String> {
 ///
 /// # Errors
 /// Fails if `together` is set and the specs do not fit into one request.
-pub fn in_bodies(specs: &[impl Serialize], together: bool) -> Result<Vec<Bytes>, String> {
+pub(crate) fn in_bodies(specs: &[impl Serialize], together: bool) -> Result<Vec<Bytes>, String> {
     in_bodies_of(BODY_BYTES, specs, together)
 }
 

@@ -10,7 +10,7 @@ use super::advice;
 ///
 /// # Errors
 /// Returns the byte offset and a description of the error.
-pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
+pub(crate) fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
     let text = &*with_line_feeds(text);
     toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
@@ -28,7 +28,7 @@ pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the 1-based line and column of the byte at `offset`.
-pub fn position(text: &str, offset: usize) -> (usize, usize) {
+pub(crate) fn position(text: &str, offset: usize) -> (usize, usize) {
     let text = &*with_line_feeds(text);
     let before = text.get(..offset).unwrap_or(text);
     let line = before.rsplit_once('\n').map_or(before, |(_, line)| line);

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use pogo_cli::{services, text};
+use pogo_cli::{demo_services, text};
 use serde_json::{Value, json};
 
 use super::process::{Agent, pogo};
@@ -45,7 +45,7 @@ fn agent_accepts_the_documented_examples() {
     for block in self::blocks("json") {
         let (_dir, file) = written("specs.json", &block);
         for spec in text::read_specs(Path::new(&file)).unwrap() {
-            let mut spec = serde_json::to_value(text::spec(spec).unwrap()).unwrap();
+            let mut spec = serde_json::to_value(pogo_http::text::spec(spec).unwrap()).unwrap();
             let id = spec.as_object_mut().unwrap().remove("id").unwrap();
             agent.run_child(&id.as_str().unwrap().replace('/', "%2F"), &spec);
             started += 1;
@@ -59,7 +59,7 @@ fn documented_services_example_is_parsed() {
     let blocks = blocks("toml services");
     let [text] = &blocks[..] else { panic!("{blocks:?}") };
     let (_dir, file) = written("services.toml", text);
-    assert_eq!(services::read(Path::new(&file)).unwrap().len(), 2);
+    assert_eq!(demo_services::read(Path::new(&file)).unwrap().len(), 2);
 }
 
 /// Extracts the expected field names from an "unknown field" error.
@@ -87,10 +87,10 @@ fn every_key_is_documented() {
         keys.extend(known(&message).into_iter().map(str::to_owned));
     }
     let (_dir, file) = written("services.toml", "[[service]]\nx = 1");
-    let refusal = services::read(Path::new(&file)).unwrap_err().to_string();
+    let refusal = demo_services::read(Path::new(&file)).unwrap_err().to_string();
     keys.extend(known(&refusal).into_iter().map(str::to_owned));
     let spec: Value = json!({"id": "a", "kind": "idle", "x": 1});
-    keys.extend(known(&text::spec(spec).unwrap_err()).into_iter().map(str::to_owned));
+    keys.extend(known(&pogo_http::text::spec(spec).unwrap_err()).into_iter().map(str::to_owned));
     assert!(keys.len() > 20, "{keys:?}");
     for key in keys {
         let named = [format!("`{key}`"), format!("[{key}]"), format!("[[{key}]]")];

@@ -34,7 +34,6 @@ pub struct Retirement {
 
 impl Retirement {
     /// The response of a request that finds nothing left to delete.
-    #[doc(hidden)]
     pub const FINISHED: Self = Self { deleted: 0, is_finished: true };
 }
 

@@ -13,7 +13,7 @@ mod rolling;
 
 use pogo::{ChildId, Restart, Status};
 
-pub use self::options::ApplyArgs;
+pub(crate) use self::options::ApplyArgs;
 use self::{
     interruption::until_signal,
     plan::Plan,

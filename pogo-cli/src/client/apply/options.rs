@@ -16,7 +16,7 @@ use crate::{
 /// Options of `pogo apply`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
-pub struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// Spec files or directories; use - for standard input
     #[arg(required_unless_present = "wait", value_name = "FILE|DIR")]
     paths: Vec<PathBuf>,

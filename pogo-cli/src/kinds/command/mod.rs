@@ -34,7 +34,6 @@ mod reexec;
 #[cfg(target_os = "linux")]
 mod run_lock;
 mod schedule;
-mod schedule_metrics;
 #[cfg(target_os = "linux")]
 mod shim;
 #[cfg(target_os = "linux")]
@@ -46,7 +45,7 @@ mod variables;
 #[cfg(target_os = "linux")]
 mod watchdog;
 
-pub use pogo::schedule::{Missed, Overlap, ScheduleState};
+pub(crate) use pogo::schedule::{Missed, Overlap, ScheduleState};
 use pogo::{Child, ChildContext, ChildError, Exit, child::AllowList, http::Output};
 
 pub(crate) use self::inheritance::withhold_credentials;
@@ -56,14 +55,9 @@ pub(crate) use self::policy::{AllowedVariables, Policy, SharedPolicy};
 use self::process::Process;
 #[cfg(not(target_os = "linux"))]
 use self::process_portable::Process;
+pub(crate) use self::reexec::run_helper;
 pub(crate) use self::schedule::next_due_times;
-pub use self::{
-    args::Program,
-    error::CommandError,
-    policy::AllowedPrograms,
-    reexec::run_helper,
-    schedule_metrics::{ScheduleMetrics, Tally},
-};
+pub use self::{args::Program, error::CommandError, policy::AllowedPrograms};
 use self::{
     args::Settings,
     continuous::{DESCENDANTS_TIMEOUT, finish_expired, has_expired},
@@ -71,22 +65,12 @@ use self::{
     error::DeadlineExpired,
 };
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ScheduleState`")]
-pub type Memory = ScheduleState;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ScheduleMetrics`")]
-pub type Punctuality = ScheduleMetrics;
-#[doc(hidden)]
-pub use self::reexec::run_helper as play_part;
-
 /// The `command` kind, configured with the programs that this member allows.
 #[derive(Debug, Clone)]
 pub struct Command {
     policy: SharedPolicy,
     /// The buffer that captures program output.
     output: Output,
-    punctuality: ScheduleMetrics,
 }
 
 impl Command {
@@ -98,13 +82,8 @@ impl Command {
     }
 
     /// Creates the kind with a policy that can be replaced later.
-    pub(crate) fn with_policy(policy: SharedPolicy, output: Output) -> Self {
-        Self { policy, output, punctuality: ScheduleMetrics::default() }
-    }
-
-    /// Returns a handle to the metrics of scheduled runs.
-    pub fn punctuality(&self) -> ScheduleMetrics {
-        self.punctuality.clone()
+    pub(crate) const fn with_policy(policy: SharedPolicy, output: Output) -> Self {
+        Self { policy, output }
     }
 }
 

@@ -18,7 +18,7 @@ const NOT_RUN: u8 = 127;
 ///
 /// Call this first in `main`: a shim lives as long as its program and must use little memory.
 #[cfg(unix)]
-pub fn run_helper() -> Option<ExitCode> {
+pub(crate) fn run_helper() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     let part = args.next()?;
     #[cfg(target_os = "linux")]
@@ -41,7 +41,7 @@ pub fn run_helper() -> Option<ExitCode> {
 
 /// Returns `None`, because this platform has no helper processes.
 #[cfg(not(unix))]
-pub const fn run_helper() -> Option<ExitCode> {
+pub(crate) const fn run_helper() -> Option<ExitCode> {
     None
 }
 

@@ -55,12 +55,8 @@ pub(super) async fn run(
     if cx.spec().restart == Restart::Temporary {
         return Box::pin(become_permanent(cx)).await;
     }
-    let metrics = command.punctuality();
     let capture = OutputCapture::new(&command.output, cx);
-    let schedule = schedule.observe(move |run| {
-        metrics.count(run);
-        write_end(&capture, run);
-    });
+    let schedule = schedule.observe(move |run| write_end(&capture, run));
     schedule.run(cx, |run| execute(command, settings.clone(), cx, run)).await
 }
 

@@ -21,34 +21,20 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 pub(crate) use self::{
     metrics::register_metrics,
+    readings::{Board, Reading, Totals},
     service::{Period, Settings, check_status},
+    status::{PublishedStatus, ServiceStatus, StatusUpdate},
 };
 pub use self::{
     probe::{Probe, ProbeError, probe},
-    readings::{Board, Reading, Tally, Totals},
+    readings::Tally,
     service::{Service, ServiceError, Target},
-    status::{PublishedStatus, ServiceStatus, StatusUpdate},
 };
 use crate::run_tracker::Ledger;
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MonitorState`")]
-pub type Memory = MonitorState;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ServiceStatus`")]
-pub type Sight = ServiceStatus;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PublishedStatus`")]
-pub type Told = PublishedStatus;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StatusUpdate`")]
-pub type News = StatusUpdate;
-#[doc(hidden)]
-pub use self::probe::ProbeError as Trouble;
-
 /// The `service_monitor` kind, with the state that all monitors of a member share.
 #[derive(Debug, Clone, Default)]
-pub struct ServiceMonitor {
+pub(crate) struct ServiceMonitor {
     /// Receives each monitor's latest result.
     pub board: Board,
     /// Records the start and end of each run.
@@ -57,7 +43,7 @@ pub struct ServiceMonitor {
 
 /// The state that a monitor hands over to its successor.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct MonitorState {
+pub(crate) struct MonitorState {
     /// The probe counters.
     #[serde(flatten)]
     pub tally: Tally,
@@ -113,16 +99,14 @@ impl Child for ServiceMonitor {
 /// A request that a monitor accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Question {
+pub(crate) enum Question {
     /// Returns the status of the monitored service.
     Status,
 }
 
 /// A monitor's reply to [`Question::Status`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The service's name.
     pub service: String,
     /// The service's status, or `None` before the first probe.

@@ -40,7 +40,7 @@ impl Tally {
 
 /// A monitor's last result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reading {
+pub(crate) struct Reading {
     /// The service's name.
     pub service: String,
     /// When the probe ended.
@@ -55,7 +55,7 @@ pub struct Reading {
 
 impl Reading {
     /// Creates a reading for a probe that has just finished.
-    pub fn of(service: &Service, probe: Probe, tally: &Tally) -> Self {
+    pub(crate) fn of(service: &Service, probe: Probe, tally: &Tally) -> Self {
         Self {
             service: service.name().to_owned(),
             at: Instant::now(),
@@ -68,7 +68,7 @@ impl Reading {
 
 /// The latest reading of each monitor and the totals of each service. Clones share the same data.
 #[derive(Debug, Clone, Default)]
-pub struct Board {
+pub(crate) struct Board {
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -80,7 +80,7 @@ struct Inner {
 
 /// Probe counts of one service, summed over all monitors in this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Total number of probes.
     pub probes: u64,
     /// Number of failed probes.
@@ -89,7 +89,7 @@ pub struct Totals {
 
 impl Board {
     /// Stores the latest reading of the monitor `child` and updates the totals.
-    pub fn post(&self, child: &str, reading: Reading) {
+    pub(crate) fn post(&self, child: &str, reading: Reading) {
         let mut inner = self.inner();
         let totals = inner.totals.entry(reading.service.clone()).or_default();
         totals.probes += 1;
@@ -98,12 +98,12 @@ impl Board {
     }
 
     /// Returns the latest readings by child id.
-    pub fn readings(&self) -> BTreeMap<String, Reading> {
+    pub(crate) fn readings(&self) -> BTreeMap<String, Reading> {
         self.inner().readings.clone()
     }
 
     /// Returns the probe counts of a service.
-    pub fn totals(&self, service: &str) -> Totals {
+    pub(crate) fn totals(&self, service: &str) -> Totals {
         self.inner().totals.get(service).copied().unwrap_or_default()
     }
 

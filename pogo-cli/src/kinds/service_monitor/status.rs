@@ -17,7 +17,7 @@ const QUICK_MS: f64 = 5.0;
 
 /// The status of a monitored service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ServiceStatus {
+pub(crate) struct ServiceStatus {
     /// True if the last probe succeeded.
     pub up: bool,
     /// The time at which `up` last changed, by the clock of the member that observed it.
@@ -32,7 +32,7 @@ pub struct ServiceStatus {
 /// The last published status and its time. The status is handed over in a planned move.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct PublishedStatus {
+pub(crate) struct PublishedStatus {
     sight: Option<ServiceStatus>,
     #[serde(skip)]
     at: Option<Instant>,
@@ -40,7 +40,7 @@ pub struct PublishedStatus {
 
 /// A status change that must be published.
 #[derive(Debug, Clone, PartialEq)]
-pub struct StatusUpdate {
+pub(crate) struct StatusUpdate {
     /// The new status.
     pub sight: ServiceStatus,
     /// True if the service went up or down, or this was its first probe.
@@ -49,12 +49,17 @@ pub struct StatusUpdate {
 
 impl PublishedStatus {
     /// Returns the last published status.
-    pub const fn sight(&self) -> Option<&ServiceStatus> {
+    pub(crate) const fn sight(&self) -> Option<&ServiceStatus> {
         self.sight.as_ref()
     }
 
     /// Records a probe. Returns the update to publish if the status has changed enough.
-    pub fn take(&mut self, probe: &Probe, wall: SystemTime, now: Instant) -> Option<StatusUpdate> {
+    pub(crate) fn take(
+        &mut self,
+        probe: &Probe,
+        wall: SystemTime,
+        now: Instant,
+    ) -> Option<StatusUpdate> {
         let up = probe.outcome.is_ok();
         let trouble = probe.outcome.as_ref().err().map(ToString::to_string);
         let latency_ms = (probe.latency.as_secs_f64() * 10_000.0).round() / 10.0;

@@ -23,7 +23,7 @@ use pogo::{
 };
 use pogo_core::membership::MembershipError;
 
-pub use self::options::{BenchArgs, Scenario};
+pub(crate) use self::options::{BenchArgs, Scenario};
 use self::{
     report::{Printer, Row},
     traffic::Meter,
@@ -34,8 +34,7 @@ use crate::{client::ClientError, interrupts::Interrupts, verdict::Verdict};
 
 /// An error that aborted a benchmark.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BenchError {
+pub(crate) enum BenchError {
     /// The backend URL is invalid. Nothing was started.
     #[error("--backend")]
     Backend(#[from] BackendError),
@@ -155,7 +154,7 @@ pub enum BenchError {
 
 impl BenchError {
     /// Returns whether this is a usage error, such as an invalid option or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         matches!(
             self,
             Self::Backend(_)
@@ -178,7 +177,7 @@ impl BenchError {
 ///
 /// # Errors
 /// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
-pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
+pub(crate) async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
     let plan = plan(&args)?;
     let mut interrupts = Interrupts::listen()?;
 

@@ -53,7 +53,7 @@ use crate::text::{backend, duration, parsed};
 /// was wrong; 2 for a usage error.
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// URL of the membership backend; ports, seeds and a cluster name suffix are added
     /// automatically
     #[arg(long, value_name = "URL", default_value = "gossip://127.0.0.1:0", value_parser = backend)]
@@ -110,7 +110,7 @@ pub(super) enum Part {
 
 /// A benchmark scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Scenario {
+pub(crate) enum Scenario {
     /// Start all children at once
     Start,
     /// Kill an agent

@@ -33,7 +33,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-pub use self::options::DemoArgs;
+pub(crate) use self::options::DemoArgs;
 use self::{
     cluster::DemoCluster,
     event::Event,
@@ -58,8 +58,7 @@ use crate::{
 
 /// An error that aborted the demo.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DemoError {
+pub(crate) enum DemoError {
     /// The services file is unreadable or invalid. Nothing was started.
     #[error(transparent)]
     Services(#[from] ServicesError),
@@ -117,7 +116,7 @@ pub enum DemoError {
 
 impl DemoError {
     /// Returns whether this is a usage error, such as an invalid option or input file.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         matches!(self, Self::Services(_) | Self::Backend(_) | Self::Template(_) | Self::Flags(_))
     }
 }
@@ -132,7 +131,7 @@ const FRAME: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// Returns [`DemoError`] if the options are invalid or the cluster fails. Nothing is left running.
-pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
+pub(crate) async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
     if args.wallets {
         Box::pin(run_wallets(&args)).await
     } else {

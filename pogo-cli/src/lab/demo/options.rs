@@ -39,7 +39,7 @@ use crate::text::{backend, duration};
 /// `calls_failed`. They count acknowledged transfers in `transfers`, and those that the receivers have stored in
 /// `transfers_received`.
 #[derive(Debug, Clone, Args)]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Number of cluster members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=100))]
     pub nodes: u16,

@@ -10,7 +10,7 @@ use std::{
 /// A backend URL from which per-agent URLs are derived. `Debug` prints only the scheme, because the
 /// URL may contain secrets.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Template {
+pub(crate) struct Template {
     url: String,
     peers: Option<Peers>,
 }
@@ -27,8 +27,7 @@ struct Peers {
 
 /// The reason why a URL cannot be used as a [`Template`]. Nothing was started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TemplateError {
+pub(crate) enum TemplateError {
     /// The in-memory backend cannot connect separate processes.
     #[error(
         "memory:// members are all in one process: use a network backend, such as gossip://127.0.0.1:0"
@@ -61,7 +60,7 @@ impl Template {
     ///
     /// # Errors
     /// Returns [`TemplateError`] if per-agent URLs cannot be derived.
-    pub fn new(url: &str) -> Result<Self, TemplateError> {
+    pub(crate) fn new(url: &str) -> Result<Self, TemplateError> {
         let (scheme, rest) = url.split_once("://").unwrap_or((url, ""));
         let (bind, query) = rest.split_once('?').unwrap_or((rest, ""));
         for parameter in ["name", "seeds", "bootstrap", "advertise"] {
@@ -91,7 +90,7 @@ impl Template {
     }
 
     /// Returns the URL scheme.
-    pub fn scheme(&self) -> &str {
+    pub(crate) fn scheme(&self) -> &str {
         self.url.split("://").next().unwrap_or_default()
     }
 
@@ -100,7 +99,7 @@ impl Template {
     /// For a store, appends `suffix` to the cluster name. For gossip and libp2p, uses it as
     /// a subdirectory of the data directory.
     #[must_use]
-    pub fn apart(&self, suffix: &str) -> Self {
+    pub(crate) fn apart(&self, suffix: &str) -> Self {
         if let Some(peers) = &self.peers {
             let data = peers.data.as_ref().map(|dir| format!("{dir}/{suffix}"));
             return Self { peers: Some(Peers { data, ..peers.clone() }), ..self.clone() };

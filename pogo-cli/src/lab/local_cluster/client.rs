@@ -22,13 +22,13 @@ pub(crate) fn dashboard_link(address: SocketAddr) -> Option<String> {
 
 /// A client for one agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Client {
+pub(crate) struct Client {
     address: SocketAddr,
 }
 
 /// The response of `/v1/count`.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
-pub struct Count {
+pub(crate) struct Count {
     /// Total number of children.
     pub children: usize,
     /// Number of running children.
@@ -48,12 +48,12 @@ struct Outcome {
 
 impl Client {
     /// Creates a client for the agent at `address`.
-    pub const fn new(address: SocketAddr) -> Self {
+    pub(crate) const fn new(address: SocketAddr) -> Self {
         Self { address }
     }
 
     /// Returns the agent's HTTP address.
-    pub const fn address(&self) -> SocketAddr {
+    pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 
@@ -61,7 +61,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`ClientError`] if the request fails.
-    pub async fn members(&self) -> Result<Vec<MemberView>, ClientError> {
+    pub(crate) async fn members(&self) -> Result<Vec<MemberView>, ClientError> {
         self.connection().request(Method::GET, "/v1/members", None).await
     }
 
@@ -76,7 +76,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the request fails or any spec is refused.
-    pub async fn start_children(&self, specs: &[ChildSpec]) -> Result<(), ClientError> {
+    pub(crate) async fn start_children(&self, specs: &[ChildSpec]) -> Result<(), ClientError> {
         let specs: Vec<_> = specs.iter().map(ChildSpec::without_defaults).collect();
         let body = serde_json::to_vec(&specs).map_err(std::io::Error::from)?;
         let path = "/v1/children?all_or_nothing=true";
@@ -91,7 +91,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`ClientError`] if the request fails.
-    pub async fn count(&self) -> Result<Count, ClientError> {
+    pub(crate) async fn count(&self) -> Result<Count, ClientError> {
         self.connection().request(Method::GET, "/v1/count", None).await
     }
 
@@ -99,7 +99,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`ClientError`] if the request fails.
-    pub async fn metrics(&self) -> Result<String, ClientError> {
+    pub(crate) async fn metrics(&self) -> Result<String, ClientError> {
         self.connection().text("/metrics").await
     }
 

@@ -23,6 +23,7 @@ use std::{
 
 use futures_util::future::{join_all, try_join_all};
 use pogo::{StartError, Supervisor, backend::membership::Role, cluster::MemberStatus};
+use pogo_http::clock::monotonic;
 use tempfile::TempDir;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -32,20 +33,18 @@ use self::{
     process::{Launch, Process},
     run_log_reader::SpanReader,
 };
-pub(crate) use self::{address::with_calls, client::dashboard_link};
-pub use self::{
-    address::{Template, TemplateError},
-    client::{Client, Count},
+pub(crate) use self::{
+    address::{Template, TemplateError, with_calls},
+    client::{Client, dashboard_link},
     process::Killed,
     resource_usage::Usage,
     run_log_reader::SpansError,
 };
-use crate::{client::ClientError, clock::monotonic, run_tracker::Ledger};
+use crate::{client::ClientError, run_tracker::Ledger};
 
 /// An error from managing local agent processes.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum FleetError {
+pub(crate) enum FleetError {
     /// An agent's process cannot be started.
     #[error("cannot start an agent: {program}")]
     Spawn {
@@ -80,7 +79,7 @@ pub enum FleetError {
 
 /// A cluster of agent processes on this machine.
 #[derive(Debug)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     program: PathBuf,
     template: Template,
     /// Additional command-line arguments for every agent.
@@ -99,7 +98,7 @@ pub struct Fleet {
 
 /// A running agent process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub(crate) struct Member {
     /// The member name.
     pub name: String,
     /// The process id.
@@ -124,7 +123,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if the executable cannot be located or the temporary directory cannot be created.
-    pub fn new(template: Template, ledger: Ledger) -> Result<Self, FleetError> {
+    pub(crate) fn new(template: Template, ledger: Ledger) -> Result<Self, FleetError> {
         Self::of(env::current_exe()?, template, ledger)
     }
 
@@ -132,7 +131,11 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if the temporary directory cannot be created.
-    pub fn of(program: PathBuf, template: Template, ledger: Ledger) -> Result<Self, FleetError> {
+    pub(crate) fn of(
+        program: PathBuf,
+        template: Template,
+        ledger: Ledger,
+    ) -> Result<Self, FleetError> {
         let reader = Arc::new(Mutex::new(SpanReader::new(ledger.clone())));
         let watch = tokio::spawn(read_spans(Arc::clone(&reader)));
         Ok(Self {
@@ -174,7 +177,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if an agent does not start or join. Started agents run until the fleet is dropped.
-    pub async fn start_all(&mut self, names: &[String]) -> Result<(), FleetError> {
+    pub(crate) async fn start_all(&mut self, names: &[String]) -> Result<(), FleetError> {
         let (first, others) = names.split_at(names.len().min(1));
         for batch in [first, others] {
             self.start_batch(batch).await?;
@@ -187,7 +190,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if the agent does not start or join.
-    pub async fn start(&mut self, name: &str) -> Result<Duration, FleetError> {
+    pub(crate) async fn start(&mut self, name: &str) -> Result<Duration, FleetError> {
         let begun = Instant::now();
         self.start_batch(&[name.to_owned()]).await?;
         self.wait_until_converged().await?;
@@ -268,7 +271,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if the signal cannot be sent or the span file cannot be read.
-    pub async fn kill(&mut self, name: &str) -> Result<Option<Killed>, FleetError> {
+    pub(crate) async fn kill(&mut self, name: &str) -> Result<Option<Killed>, FleetError> {
         let Some((number, process)) = self.processes.remove(name) else { return Ok(None) };
         let spans = process.spans.clone();
         self.reader().expect_death();
@@ -298,7 +301,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if the agent does not exist or the signal cannot be sent.
-    pub fn freeze(&self, name: &str, is_frozen: bool) -> io::Result<()> {
+    pub(crate) fn freeze(&self, name: &str, is_frozen: bool) -> io::Result<()> {
         let (_, process) = self.processes.get(name).ok_or(io::ErrorKind::NotFound)?;
         process.freeze(is_frozen)
     }
@@ -307,7 +310,7 @@ impl Fleet {
     ///
     /// # Errors
     /// [`FleetError`].
-    pub async fn kill_all(&mut self) -> Result<(), FleetError> {
+    pub(crate) async fn kill_all(&mut self) -> Result<(), FleetError> {
         let processes = std::mem::take(&mut self.processes).into_values();
         for killed in join_all(processes.map(|(_, process)| process.kill())).await {
             killed?;
@@ -316,13 +319,13 @@ impl Fleet {
     }
 
     /// Shuts down all agents gracefully, and kills those that do not exit in time.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         let processes = std::mem::take(&mut self.processes).into_values();
         join_all(processes.map(|(_, process)| process.stop(STOP_TIMEOUT))).await;
     }
 
     /// Returns the running agents, ordered by name.
-    pub fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<Member> {
         let member = |(_, process): &(u64, Process)| Member {
             name: process.name.clone(),
             pid: process.pid(),
@@ -332,18 +335,18 @@ impl Fleet {
     }
 
     /// Returns an agent that exited unexpectedly. Call [`kill`](Self::kill) to reap it.
-    pub fn fallen(&self) -> Option<&str> {
+    pub(crate) fn fallen(&self) -> Option<&str> {
         let fallen = self.processes.values().find(|(_, process)| process.ended.get().is_some());
         fallen.map(|(_, process)| process.name.as_str())
     }
 
     /// Returns the running agent with the given name.
-    pub fn member(&self, name: &str) -> Option<Member> {
+    pub(crate) fn member(&self, name: &str) -> Option<Member> {
         self.members().into_iter().find(|member| member.name == name)
     }
 
     /// Returns the ledger in which the children's runs are recorded.
-    pub const fn ledger(&self) -> &Ledger {
+    pub(crate) const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
@@ -351,12 +354,12 @@ impl Fleet {
     ///
     /// # Errors
     /// Returns [`FleetError::Spans`], also if an earlier background read failed.
-    pub fn read_spans(&self) -> Result<(), FleetError> {
+    pub(crate) fn read_spans(&self) -> Result<(), FleetError> {
         Ok(self.reader().pass()?)
     }
 
     /// Pauses or resumes background parsing of span files, which competes with the agents for CPU.
-    pub fn hold_spans(&self, is_held: bool) {
+    pub(crate) fn hold_spans(&self, is_held: bool) {
         self.reader().is_held = is_held;
     }
 
@@ -364,7 +367,7 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if a span file cannot be read.
-    pub fn spans_written(&self) -> Result<usize, FleetError> {
+    pub(crate) fn spans_written(&self) -> Result<usize, FleetError> {
         Ok(self.reader().fetch()?)
     }
 

@@ -12,11 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_http::clock::monotonic;
 use serde::Deserialize;
 use tokio::{sync::oneshot, task::spawn_blocking, time::timeout};
 
 use super::{FleetError, client::TOKEN};
-use crate::clock::monotonic;
 
 /// The parameters for spawning an agent.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(super) struct Process {
 
 /// The time at which a process was killed, on the machine's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Killed {
+pub(crate) struct Killed {
     /// The time just before the signal was sent. The process's runs count as ended at this time.
     pub at: Duration,
     /// The time after the signal was sent, when the process no longer executes. Under load, this

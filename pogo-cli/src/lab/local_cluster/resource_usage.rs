@@ -4,7 +4,7 @@ use std::{fs, io, path::PathBuf, time::Duration};
 
 /// The resource usage of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// CPU time, summed over the live threads.
     pub cpu: Duration,
     /// Resident memory, in bytes.
@@ -16,7 +16,7 @@ impl Usage {
     ///
     /// # Errors
     /// Fails if the process does not exist or `/proc` is unavailable.
-    pub fn of(pid: u32) -> io::Result<Self> {
+    pub(crate) fn of(pid: u32) -> io::Result<Self> {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let mut cpu = Duration::ZERO;
         for task in fs::read_dir(process.join("task"))? {

@@ -12,12 +12,10 @@ use std::{
     time::Duration,
 };
 
+use pogo_http::clock::monotonic;
 use serde::Deserialize;
 
-use crate::{
-    clock::monotonic,
-    run_tracker::{Edge, Entry, Ledger, RunKey},
-};
+use crate::run_tracker::{Edge, Entry, Ledger, RunKey};
 
 /// The usual delay in detecting that a process exited unexpectedly.
 const EXIT_DETECTION_DELAY: Duration = Duration::from_millis(5);
@@ -27,8 +25,7 @@ const MAX_EXIT_DETECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// An error from reading a span file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SpansError {
+pub(crate) enum SpansError {
     /// The file cannot be read.
     #[error("cannot read the span file {path}")]
     Read {

@@ -11,10 +11,11 @@ use std::{
     time::Instant,
 };
 
+use pogo_http::clock::thread_cpu;
 use pogo_sim::runner::{self, Cases, Failure, Run, Settings, Source, run_cases};
 
 use super::{FailureHandler, Printer, SimError, failures::shrink_failure};
-use crate::{clock::thread_cpu, verdict::Verdict};
+use crate::verdict::Verdict;
 
 /// The seeds to simulate and the settings for reporting their results.
 #[derive(Debug)]

@@ -24,9 +24,9 @@ use pogo_sim::{
     scenario,
 };
 
-pub use self::options::{Mode, SimArgs, Span, SpanError};
+pub(crate) use self::options::{SimArgs, Span};
 use self::{batch::Batch, failures::FailureHandler, output::Printer};
-pub use crate::program::Build;
+pub(crate) use crate::program::Build;
 use crate::{interrupts::Interrupts, verdict::Verdict};
 
 /// The default cluster size.
@@ -41,8 +41,7 @@ const MAX_CHILDREN: u64 = 100_000;
 
 /// An error that prevented the simulation from starting or finishing.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SimError {
+pub(crate) enum SimError {
     /// The scenario name is unknown.
     #[error("unknown scenario {name:?}: choose one of {}", names.join(", "))]
     Scenario {
@@ -92,7 +91,7 @@ pub enum SimError {
 
 impl SimError {
     /// Returns whether the arguments were invalid, in which case nothing was simulated.
-    pub const fn is_usage(&self) -> bool {
+    pub(crate) const fn is_usage(&self) -> bool {
         !matches!(self, Self::System(_))
     }
 }
@@ -101,7 +100,7 @@ impl SimError {
 ///
 /// # Errors
 /// Returns [`SimError`] if the arguments or the plan file are invalid, or if output fails.
-pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
+pub(crate) async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
     let failures = FailureHandler {
         dir: args.save.clone(),
         shrinks: !args.no_shrink,

@@ -33,7 +33,7 @@ use pogo_sim::{
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
 #[expect(clippy::struct_excessive_bools, reason = "these are independent flags")]
-pub struct SimArgs {
+pub(crate) struct SimArgs {
     /// Seeds to run: N, A..B (excluding B) or A..=B [default: 0..1000; unlimited with --minutes]
     #[arg(long, value_name = "A..B")]
     pub seeds: Option<Span>,
@@ -98,7 +98,7 @@ pub struct SimArgs {
 
 /// The exclusivity mode of the simulated children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Prefer availability: a child may run twice during a partition
     Available,
     /// Run a child only while a quorum of members is reachable
@@ -119,7 +119,7 @@ impl From<Mode> for plan::Mode {
 
 /// A non-empty inclusive range, parsed from `N`, `A..B` or `A..=B`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span {
+pub(crate) struct Span {
     /// The lower bound, inclusive.
     pub first: u64,
     /// The upper bound, inclusive.
@@ -128,7 +128,7 @@ pub struct Span {
 
 /// An error from parsing a [`Span`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SpanError {
+pub(crate) enum SpanError {
     /// The string is neither a number nor a range.
     #[error("expected a number, A..B (excluding B) or A..=B")]
     Form,
@@ -139,7 +139,7 @@ pub enum SpanError {
 
 impl Span {
     /// Converts the span to a standard range.
-    pub const fn range(self) -> RangeInclusive<u64> {
+    pub(crate) const fn range(self) -> RangeInclusive<u64> {
         self.first..=self.last
     }
 }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::lab::bench::{options::SHARDED, report::rounded};
+use crate::lab::bench::report::rounded;
 
 #[derive(Debug, Serialize)]
 struct Comparison {
@@ -25,7 +25,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) const fn new(trial: u32) -> Self {
-        Self { scenario: SHARDED, trial, results: Vec::new() }
+        Self { scenario: "sharded", trial, results: Vec::new() }
     }
 
     pub(super) fn add(
