@@ -224,7 +224,7 @@ fn agent_withholds_the_credentials_of_its_backend_before_it_connects() {
 
     let mut command =
         pogo(&["agent", "--until-stdin-closes", "--http", "127.0.0.1:0", "--backend", &url]);
-    command.envs([("PGPASSWORD", SECRET), ("DATABASE_URL", &url), ("POGO_LOG", "info")]);
+    command.envs([("PGPASSWORD", SECRET), ("DATABASE_URL", &*url), ("POGO_LOG", "info")]);
     command.stdin(std::process::Stdio::piped()).stderr(log.reopen().unwrap());
     let mut agent = command.spawn().unwrap();
 
