@@ -82,6 +82,13 @@ pub enum ConfigError {
     /// An advertised address uses a host name instead of an IP address.
     #[error("`advertise` is a host name, which is not supported: use an IP address")]
     Name,
+    /// mDNS is enabled, and no access control is configured.
+    #[error(
+        "`mdns=yes` would let every machine on the local network join: set `psk` to a key file that all \
+         members share (create one with `pogo keygen`), set `allow` to a file with their peer ids, or set \
+         `open=yes` if the network is trusted"
+    )]
+    UnprotectedDiscovery,
 }
 
 impl Libp2pConfig {
@@ -176,8 +183,8 @@ impl Libp2pConfig {
         self
     }
 
-    /// Enables mDNS discovery. Without a pre-shared key or allow-list, any peer on the local
-    /// network may join.
+    /// Enables mDNS discovery. It needs a [pre-shared key](Self::pre_shared_key), an
+    /// [allow-list](Self::allow) or [`open`](Self::open).
     #[must_use]
     pub const fn mdns(mut self) -> Self {
         self.mdns = true;
@@ -274,11 +281,23 @@ impl Libp2pConfig {
 
     /// Validates the combination of settings.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        let is_guarded = self.allow.is_some() || self.psk.is_some() || self.open || self.mdns;
-        match self.listen.iter().find(|addr| !is_loopback(addr)) {
-            Some(addr) if !is_guarded => Err(ConfigError::Unprotected { listen: addr.to_string() }),
-            Some(_) | None => Ok(()),
+        if self.has_access_policy() {
+            return Ok(());
         }
+        // A member on loopback would also dial the peers that it discovers on other machines.
+        if self.mdns {
+            return Err(ConfigError::UnprotectedDiscovery);
+        }
+
+        match self.listen.iter().find(|addr| !is_loopback(addr)) {
+            Some(addr) => Err(ConfigError::Unprotected { listen: addr.to_string() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the settings say which peers may join.
+    pub(crate) const fn has_access_policy(&self) -> bool {
+        !self.is_open() || self.open
     }
 
     /// Returns whether neither an allow-list nor a pre-shared key is set.

@@ -18,8 +18,8 @@ use crate::{
 ///
 /// `BIND` is a comma-separated list of listen addresses. Each is a multiaddress such as
 /// `/ip4/0.0.0.0/tcp/7947`, or `HOST:PORT` for both TCP and QUIC. The default port is 7947, and
-/// port 0 picks a free one. A non-loopback address requires `allow`, `psk`, `open` or `mdns`. All
-/// other parameters are optional.
+/// port 0 picks a free one. A non-loopback address requires `allow`, `psk` or `open`. Without them, a
+/// member on Linux admits only processes of its own user. All other parameters are optional.
 ///
 /// | Parameter | Meaning |
 /// |---|---|
@@ -28,7 +28,7 @@ use crate::{
 /// | `allow=FILE` | Allow-list with one peer id per line, each with an optional reserved member name. |
 /// | `psk=FILE` | Pre-shared keys from `pogo keygen`, one per line. The file is reloaded; see [`KeyRing`]. |
 /// | `open=yes` | Let any peer that can connect join the cluster. |
-/// | `mdns=yes` | Discover members on the local network. Without `allow` or `psk`, any peer there may join. |
+/// | `mdns=yes` | Discover members on the local network. Needs `allow`, `psk` or `open`. |
 /// | `relay=ADDRESS` | A member that relays traffic to this one behind NAT. `relay=serve` makes this member a relay. |
 /// | `advertise=A,B` | The addresses that other members connect to. Default: detected automatically. |
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
@@ -210,8 +210,23 @@ mod tests {
     fn non_loopback_address_requires_access_control_or_an_opt_out() {
         let text = error("libp2p://0.0.0.0:7947");
         assert!(text.contains("set `allow`") && text.contains("`open=yes`"), "{text}");
-        for word in ["open", "mdns"] {
-            assert!(parsed(&format!("libp2p://0.0.0.0?{word}=yes")).is_ok());
+        assert!(parsed("libp2p://0.0.0.0?open=yes").is_ok());
+    }
+
+    #[test]
+    fn mdns_requires_access_control_or_an_opt_out_on_every_address() {
+        let key = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&key, Key::generate().unwrap().to_text()).unwrap();
+        let psk = format!("psk={}", key.path().display());
+
+        for url in ["libp2p://0.0.0.0?mdns=yes", "libp2p://127.0.0.1?mdns=yes&key=member.key"] {
+            let text = error(url);
+            let words = ["`mdns=yes`", "`psk`", "`allow`", "`open=yes`"];
+            assert!(words.iter().all(|word| text.contains(word)), "{text}");
+
+            for remedy in [psk.as_str(), "open=yes"] {
+                assert!(parsed(&format!("{url}&{remedy}")).is_ok(), "{url}&{remedy}");
+            }
         }
     }
 

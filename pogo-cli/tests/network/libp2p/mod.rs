@@ -26,12 +26,12 @@ fn sees(machine: &Namespace, names: &[&str]) {
 }
 
 #[test]
-fn two_hosts_on_one_lan_discover_each_other_without_further_settings() {
+fn two_hosts_on_one_lan_discover_each_other_without_a_seed() {
     let lan: Lan = Lan::new(3);
     let dir: TempDir = tempfile::tempdir().expect("failed to create directory");
     let start = |at: usize, name: &str, more: &str| {
         let base = dir.path().join(name);
-        let url = format!("libp2p://0.0.0.0?mdns=yes{more}");
+        let url = format!("libp2p://0.0.0.0?mdns=yes&open=yes{more}");
         Agent::start(lan.machine(at), name, &url, [""; 0], &base)
     };
     let _one = start(0, "one", "");
