@@ -11,6 +11,7 @@ pub mod accept;
 pub mod calls;
 #[doc(hidden)]
 pub mod local_address;
+pub mod local_user;
 #[doc(hidden)]
 pub mod parameter;
 mod silence;
@@ -20,6 +21,9 @@ pub mod stream;
 pub mod tls;
 #[doc(hidden)]
 pub mod wire;
+
+/// The `tracing` target of the transport. Calls over a store log under `pogo::calls`.
+const LOG: &str = "pogo::net";
 
 // Module paths from 0.1.0.
 

@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use crate::{
+    local_user::NotAdmitted,
     silence::SilenceDetector,
     wire::{
         ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused,
@@ -71,6 +72,15 @@ pub enum Failed {
     Broke(#[from] io::Error),
 }
 
+impl From<NotAdmitted> for Failed {
+    fn from(refusal: NotAdmitted) -> Self {
+        match refusal {
+            NotAdmitted::OtherUser => Self::Rejected(Reject::OtherUser),
+            NotAdmitted::Unknown(error) => Self::Broke(error),
+        }
+    }
+}
+
 /// Performs the accepting side of the handshake.
 ///
 /// # Errors
@@ -110,6 +120,14 @@ pub(crate) async fn accept_after_head(
     let (start, rest) = hello.split_first_chunk_mut().ok_or(None)?;
     *start = head;
     tcp.read_exact(rest).await.map_err(classify_io_error)?;
+
+    match security.users().check_tcp(&tcp) {
+        Ok(()) => {}
+        Err(NotAdmitted::OtherUser) => {
+            return Err(reject(tcp, (Refusal::Key, Some(Reject::OtherUser.answer()))).await);
+        }
+        Err(NotAdmitted::Unknown(_)) => return Err(None),
+    }
 
     let authenticated = if noise::is_offered(security, &hello) {
         accept_noise(tcp, security, &hello).await?
@@ -198,6 +216,8 @@ pub async fn dial_handshake(
         return Ok(Authenticated { tcp, sealer, opener });
     }
     check_answer_head(*head)?;
+    // The hello contains nothing secret, and lets the peer log its own refusal.
+    security.users().check_tcp(&tcp)?;
     tcp.read_exact(rest).await?;
     let (mut sealer, opener) = dialling.welcomed(&answer)?;
     let mut proof = Vec::new();

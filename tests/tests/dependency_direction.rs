@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-membership-etcd", &[NET, CORE]),
     ("pogo-membership-postgres", &[NET, CORE]),
     ("pogo-membership-redis", &[NET, CORE]),
-    ("pogo-membership-libp2p", &[GOSSIP, CORE]),
+    ("pogo-membership-libp2p", &[GOSSIP, NET, CORE]),
     ("pogo-gossip", &[CORE]),
     ("pogo-net", &[CORE]),
     ("pogo-test-support", &[CORE]),

@@ -29,6 +29,8 @@ mod libp2p;
 mod lifecycle;
 mod limits;
 mod listings;
+#[cfg(target_os = "linux")]
+mod local_users;
 mod log;
 mod operators;
 mod option_parsing;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use pogo_core::{codec, membership::MembershipError};
-use pogo_net::stream::Authenticated;
+use pogo_net::{local_user::NotAdmitted, stream::Authenticated};
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -40,7 +40,7 @@ use crate::{
     message::Message,
     peer::PeerId,
     swim::Packet,
-    wire::{Decoder, Encoder, MAX_DATAGRAM, SecurityContext},
+    wire::{Decoder, Encoder, MAX_DATAGRAM, Refusal, SecurityContext},
 };
 
 /// Maximum number of consecutive invalid datagrams to read before yielding to other work.
@@ -84,8 +84,8 @@ pub(super) struct Timeouts {
 #[derive(Debug)]
 pub(crate) struct Sockets {
     udp: UdpSocket,
-    /// Whether the UDP socket is IPv6.
-    is_v6: bool,
+    /// The address of the UDP socket.
+    local: SocketAddr,
     security: Arc<SecurityContext>,
     seeds: Vec<HostPort>,
     time_limit: Timeouts,
@@ -168,6 +168,11 @@ impl Network for Sockets {
     }
 
     fn send_datagram(&self, to: SocketAddr, packet: &Packet) {
+        // Another user may have taken the port of a former peer.
+        if let Err(NotAdmitted::OtherUser) = self.security.users().check_udp(self.local, to) {
+            return self.shared.counters.note(|it| it.datagrams_unsent += 1);
+        }
+
         let sent = random()
             .and_then(|nonce| self.security.seal_datagram(packet, &nonce).map_err(io::Error::other))
             .and_then(|datagram| self.udp.try_send_to(&datagram, self.route(to)));
@@ -270,7 +275,7 @@ impl Sockets {
         };
         calls.spawn(listener.accept_loop());
         Self {
-            is_v6: bound.udp.local_addr().is_ok_and(|it| it.is_ipv6()),
+            local: bound.addr,
             udp: bound.udp,
             security,
             seeds,
@@ -370,7 +375,12 @@ impl Sockets {
         for _ in 0..REFUSED_IN_A_ROW {
             let (length, from) = self.udp.try_recv_from(&mut self.datagram[..]).ok()?;
             let datagram = self.datagram.get_mut(..length)?;
-            let opened = self.security.open_datagram(datagram);
+            let opened = match self.security.users().check_udp(self.local, from) {
+                Ok(()) => self.security.open_datagram(datagram),
+                Err(NotAdmitted::OtherUser) => Err(Refusal::Key),
+                // The sender has closed its socket. SWIM tolerates the loss of any datagram.
+                Err(NotAdmitted::Unknown(_)) => continue,
+            };
             self.shared.counters.note(|it| {
                 it.datagrams_received += 1;
                 it.bytes_received += length as u64;
@@ -388,7 +398,7 @@ impl Sockets {
 
     /// Converts `to` to the UDP socket's address family.
     const fn route(&self, to: SocketAddr) -> SocketAddr {
-        match (self.is_v6, to.ip()) {
+        match (self.local.is_ipv6(), to.ip()) {
             (true, IpAddr::V4(ip)) => SocketAddr::new(IpAddr::V6(ip.to_ipv6_mapped()), to.port()),
             _ => to,
         }
@@ -428,14 +438,13 @@ impl Sockets {
     /// running.
     fn dial_seed(&mut self, seed: usize) -> Result<(), &'static str> {
         let name = self.seeds.get(seed).cloned().ok_or("there is no such seed")?;
-        let ours = self.udp.local_addr().map_err(|_error| "the socket has no address")?;
         if self.seed_dials.get(&seed).is_some_and(|call| !call.is_finished()) {
             return Err("the previous DNS lookup of this seed is still running");
         }
         let linked = self.dialled.values().copied().collect();
         let security = Arc::clone(&self.security);
         let time_limit = self.time_limit;
-        let call = SeedDial { name, ours, linked, security, time_limit };
+        let call = SeedDial { name, ours: self.local, linked, security, time_limit };
         let target = Target::Seed(seed);
         let arrivals = self.shared.arrivals.clone();
         // Sending fails only after the network has shut down.

@@ -86,8 +86,8 @@ pub(super) async fn open(
         trust: Trust::default(),
     };
     let counters = Arc::new(Counters::default());
-    let security =
-        SecurityContext::with_keys(&cluster, config.key).legacy_handshake(config.legacy_handshake);
+    let security = SecurityContext::for_listener(&cluster, config.key, bound.addr.ip())
+        .legacy_handshake(config.legacy_handshake);
     let calls = security.for_calls();
     let ways = Arc::new(CallTransport { security: calls, time_limit, switchboard: Arc::default() });
     let traffic = Arc::clone(&counters);

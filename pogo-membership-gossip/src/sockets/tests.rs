@@ -357,6 +357,24 @@ async fn key_or_cluster_mismatch_names_the_remedy() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn peer_of_another_user_exchanges_neither_links_nor_datagrams() {
+    let users = pogo_net::local_user::UserCheck::refusing_own_user(Ipv4Addr::LOCALHOST.into());
+    let mut member = peer_of(security("pogo", None).checking_users(users), LONG, Vec::new()).await;
+    let mut other = peer_of(security("pogo", None), LONG, Vec::new()).await;
+
+    for error in [other.dial_error(member.addr).await, member.dial_error(other.addr).await] {
+        let DialError::Rejected(why) = error else { panic!("{error:?}") };
+        assert!(why.contains("runs as another user"), "{why}");
+    }
+
+    other.network.send_datagram(member.addr, &packet(1));
+    member.network.send_datagram(other.addr, &packet(2));
+    member.counts(|it| it.refused_datagrams.key == 1 && it.refused_streams.key == 1).await;
+    assert_eq!(member.counters.read().datagrams_sent, 0);
+}
+
 #[tokio::test]
 async fn bad_datagrams_are_counted_and_dropped() {
     let mut peer = peer().await;

@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Node, TaskEvent};
+use super::{Node, TaskEvent, transports::is_other_user};
 use crate::{
     LOG,
     address::{is_quic, socket},
@@ -283,6 +283,8 @@ impl Node {
         let is_self = matches!(error, SwarmError::LocalPeerId { .. } | SwarmError::NoAddresses);
         if is_self && matches!(attempt.target, Some(Target::Seed(_))) {
             attempt.is_self = true;
+        } else if is_other_user(error) {
+            attempt.miss(DialError::Rejected(why(error)));
         } else {
             attempt.miss(DialError::Unreachable(why(error)));
         }

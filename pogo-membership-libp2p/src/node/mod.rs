@@ -21,6 +21,7 @@ mod startup;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod transports;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -8,8 +8,7 @@ use std::{
 
 use futures_util::StreamExt;
 use libp2p::{
-    Swarm, SwarmBuilder, core::upgrade::Version, identity::Keypair, noise, swarm::SwarmEvent, tcp,
-    yamux,
+    Multiaddr, Swarm, SwarmBuilder, core::upgrade::Version, noise, swarm::SwarmEvent, yamux,
 };
 use pogo_core::{id::ClusterName, membership::MembershipError};
 use pogo_gossip::{
@@ -18,6 +17,7 @@ use pogo_gossip::{
     peer::PeerId,
     timing::Timing,
 };
+use pogo_net::local_user::UserCheck;
 use tokio::{
     sync::mpsc,
     task::JoinSet,
@@ -33,6 +33,7 @@ use super::{
     links::HANDSHAKE_TIMEOUT,
     listen::listen,
     relays::Relays,
+    transports::tcp_and_quic,
 };
 use crate::{
     LOG,
@@ -60,6 +61,22 @@ pub(super) async fn open(
     settings: Settings<Libp2pConfig>,
     start: PeerId,
 ) -> Result<Opened<Node>, MembershipError> {
+    let users = user_check(&settings.config);
+    open_checking(settings, start, &users).await
+}
+
+/// Returns the check of a peer's user, which applies if the settings do not say which peers may join.
+pub(super) fn user_check(config: &Libp2pConfig) -> UserCheck {
+    // Such settings are valid only if all listen addresses are loopback.
+    let addr = config.listen.first().filter(|_| !config.has_access_policy());
+    addr.and_then(Multiaddr::ip_addr).map(UserCheck::without_key).unwrap_or_default()
+}
+
+pub(super) async fn open_checking(
+    settings: Settings<Libp2pConfig>,
+    start: PeerId,
+    users: &UserCheck,
+) -> Result<Opened<Node>, MembershipError> {
     let Settings { config, cluster } = settings;
     let key = hold_key(&config).await.map_err(|error| misconfigured(error.to_string()))?;
     let me = Identity::of(&key.keypair).map_err(|error| misconfigured(error.to_string()))?;
@@ -67,7 +84,7 @@ pub(super) async fn open(
     let counters = Arc::new(Counters::default());
     let (sender, arrivals) = mpsc::unbounded_channel();
     let shared = Shared::new(sender, Arc::clone(&counters));
-    let mut swarm = swarm(&key, &config, &shared)?;
+    let mut swarm = swarm(&key, &config, &shared, users)?;
     for addr in &config.listen {
         listen(addr, |addr| swarm.listen_on(addr))
             .await
@@ -121,18 +138,17 @@ fn swarm(
     key: &PeerKey,
     config: &Libp2pConfig,
     shared: &Shared<TaskEvent>,
+    users: &UserCheck,
 ) -> Result<Swarm<Behaviour>, MembershipError> {
     let outside = !config.listen.iter().all(is_loopback);
     let wanted = Wanted { outside, relay: config.serves, mdns: config.mdns };
     let broken = |error: &dyn std::error::Error| misconfigured(error.to_string());
-    let metered = |key: &Keypair| {
-        noise::Config::new(key).map(|noise| MeteredNoise { noise, events: shared.arrivals.clone() })
-    };
+    let noise = noise::Config::new(&key.keypair).map_err(|error| broken(&error))?;
+    let metered = MeteredNoise { noise, events: shared.arrivals.clone() };
     let built = SwarmBuilder::with_existing_identity(key.keypair.clone())
         .with_tokio()
-        .with_tcp(tcp::Config::default(), metered, yamux::Config::default)
+        .with_other_transport(|key| tcp_and_quic(key, metered, users))
         .map_err(|error| broken(&error))?
-        .with_quic()
         .with_relay_client(noise::Config::new, yamux::Config::default)
         .map_err(|error| broken(&error))?
         .with_behaviour(|key, relayed| {

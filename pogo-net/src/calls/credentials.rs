@@ -32,7 +32,7 @@ impl Credentials {
     pub(super) fn new(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Self> {
         let trusts_only_store = config.trusts_store && config.keys.is_none();
         let shared = (!trusts_only_store).then(|| {
-            SecurityContext::with_keys(cluster, config.keys.clone())
+            SecurityContext::for_listener(cluster, config.keys.clone(), config.bind.ip())
                 .legacy_handshake(config.legacy_handshake)
                 .for_calls()
         });

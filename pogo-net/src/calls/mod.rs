@@ -130,7 +130,7 @@ pub enum CallsConfigError {
 
 impl CallsConfig {
     /// Creates settings that listen on `bind`. Port 0 picks a free port. All members need the same
-    /// key.
+    /// key. Without one, a member on Linux admits only processes of its own user.
     ///
     /// # Errors
     /// Returns [`CallsConfigError::Unprotected`] if `key` is `None` and `bind` is not loopback.

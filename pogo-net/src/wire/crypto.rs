@@ -5,6 +5,7 @@
 use std::{
     fmt,
     hash::Hasher,
+    net::IpAddr,
     sync::{Arc, Mutex},
 };
 
@@ -17,6 +18,7 @@ use pogo_core::{
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Refusal, VERSION};
+use crate::local_user::UserCheck;
 
 /// An AEAD nonce. It must never be reused with the same key.
 pub type Nonce = [u8; NONCE];
@@ -35,6 +37,7 @@ pub(super) const KEY_ID: usize = 4;
 pub struct SecurityContext {
     keys: Arc<Keys>,
     allows_legacy: bool,
+    users: UserCheck,
 }
 
 #[derive(Debug)]
@@ -89,7 +92,24 @@ impl SecurityContext {
     pub fn with_keys(cluster: &ClusterName, ring: Option<KeyRing>) -> Self {
         let keys =
             Keys { cluster: cluster.clone(), ring, is_for_calls: false, derived: Mutex::default() };
-        Self { keys: Arc::new(keys), allows_legacy: true }
+        Self { keys: Arc::new(keys), allows_legacy: true, users: UserCheck::default() }
+    }
+
+    /// Creates the context of a member that listens on `ip`. On loopback without a key, it refuses the peers of other users.
+    pub fn for_listener(cluster: &ClusterName, ring: Option<KeyRing>, ip: IpAddr) -> Self {
+        let users = if ring.is_some() { UserCheck::default() } else { UserCheck::without_key(ip) };
+        Self::with_keys(cluster, ring).checking_users(users)
+    }
+
+    /// Makes every handshake pass `users`.
+    #[must_use]
+    pub fn checking_users(self, users: UserCheck) -> Self {
+        Self { users, ..self }
+    }
+
+    /// Returns the check of a peer's user.
+    pub const fn users(&self) -> &UserCheck {
+        &self.users
     }
 
     /// Sets whether peers without Noise are accepted. Plaintext mode ignores this setting.
@@ -105,7 +125,7 @@ impl SecurityContext {
         let cluster = self.keys.cluster.clone();
         let ring = self.keys.ring.clone();
         let keys = Keys { cluster, ring, is_for_calls: true, derived: Mutex::default() };
-        Self { keys: Arc::new(keys), allows_legacy: self.allows_legacy }
+        Self { keys: Arc::new(keys), allows_legacy: self.allows_legacy, users: self.users.clone() }
     }
 
     /// Returns whether this context is for call connections.

@@ -12,6 +12,7 @@ use super::{
     crypto::{CipherContext, KEY_ID, KeyId, KeySet, NONCE, TAG, Tag},
     frame::LegacyCipher,
 };
+use crate::local_user::OTHER_USER;
 
 const MAGIC: &[u8; 4] = b"pogo";
 /// Magic bytes of a call connection. Peers without call support reject it as an unknown protocol.
@@ -55,6 +56,9 @@ pub enum Reject {
     /// The remote side does not use this protocol or failed to authenticate.
     #[error("the remote service is not a peer of this cluster: check the address and port")]
     Foreign,
+    /// One side has no key, listens on loopback, and runs as another user than its peer.
+    #[error("{OTHER_USER}")]
+    OtherUser,
 }
 
 impl Reject {
@@ -67,6 +71,7 @@ impl Reject {
             Self::KeyMissing => 4,
             Self::Cluster => 5,
             Self::Foreign => 6,
+            Self::OtherUser => 7,
         }
     }
 
@@ -195,6 +200,7 @@ pub fn check_answer_head(head: [u8; HEAD_BYTES]) -> Result<(), Reject> {
         3 => Err(Reject::KeyUnwanted),
         4 => Err(Reject::KeyMissing),
         5 => Err(Reject::Cluster),
+        7 => Err(Reject::OtherUser),
         _ => Err(Reject::Foreign),
     }
 }

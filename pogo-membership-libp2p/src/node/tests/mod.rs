@@ -2,6 +2,8 @@
 
 mod relays;
 mod traffic;
+#[cfg(target_os = "linux")]
+mod users;
 
 use std::{sync::Arc, time::Duration};
 

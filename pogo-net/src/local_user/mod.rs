@@ -1,0 +1,157 @@
+//! Refuses the processes of other users if a member listens on loopback without a key.
+//!
+//! Every user of a machine can reach a loopback port. Without a key, only the owner of the peer's socket distinguishes a
+//! member from an intruder. Gossip, libp2p and calls over a store therefore pass each connection through a [`UserCheck`],
+//! whichever side has opened it.
+//!
+//! Only Linux reveals the owner of a socket. On other systems, every peer is admitted.
+
+mod owner;
+#[cfg(all(test, target_os = "linux"))]
+mod tests;
+
+use std::{
+    io,
+    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use pogo_core::{backend::Waiver, store::lock};
+use tokio::net::TcpStream;
+
+use self::owner::{Owners, Protocol};
+use crate::LOG;
+
+/// The shortest time between two warnings about refused peers.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The cause and the remedies of a refusal.
+pub(crate) const OTHER_USER: &str = "the peer runs as another user, and a member on loopback without a key admits only \
+    its own user: set `psk` to the same key file on all members (create one with `pogo keygen`), or set \
+    POGO_ACCEPT_LOCAL_CLIENTS=yes on all members to trust every local user";
+
+/// The reason why a peer was not admitted.
+#[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "the owner of a socket is either known or not")]
+pub enum NotAdmitted {
+    /// The peer's socket belongs to another user. The check has logged this.
+    #[error("{OTHER_USER}")]
+    OtherUser,
+    /// The peer's socket has no known owner, usually because it is closed. Treat this like a broken connection.
+    #[error("cannot find the user of the peer: {0}")]
+    Unknown(#[from] io::Error),
+}
+
+/// Decides by its user whether a peer is admitted. The default admits every peer.
+///
+/// A check is one exact lookup in the kernel. It never waits, and its cost does not depend on the number of sockets.
+#[derive(Debug, Clone, Default)]
+pub struct UserCheck(Option<Arc<Enforced>>);
+
+#[derive(Debug)]
+struct Enforced {
+    /// The only user that is admitted.
+    user: u32,
+    owners: Owners,
+    /// Some kernels reveal only the owners of TCP sockets.
+    covers_udp: bool,
+    last_warning: Mutex<Option<Instant>>,
+}
+
+impl UserCheck {
+    /// Returns the check for a member that has no key, and listens on `ip`.
+    ///
+    /// It admits every peer if `ip` is not loopback, or if the operator has set `POGO_ACCEPT_LOCAL_CLIENTS=yes`.
+    pub fn without_key(ip: IpAddr) -> Self {
+        if !is_loopback(ip) || Waiver::LocalClients.is_given() {
+            return Self::default();
+        }
+        Self::admitting(ip, |own_user| own_user)
+    }
+
+    /// Returns a check that treats this process as another user, so that a test needs no second account.
+    pub fn refusing_own_user(ip: IpAddr) -> Self {
+        Self::admitting(ip, |own_user| own_user ^ 1)
+    }
+
+    fn admitting(ip: IpAddr, user: impl FnOnce(u32) -> u32) -> Self {
+        let enforced = Enforced::new(ip).inspect_err(|error| warn_of_gap("connections", error));
+        Self(enforced.ok().map(|own| Arc::new(Enforced { user: user(own.user), ..own })))
+    }
+
+    /// Checks the other end of an accepted or dialled connection.
+    ///
+    /// # Errors
+    /// Fails unless that end belongs to this member's user, or is on another machine.
+    pub fn check_tcp(&self, tcp: &TcpStream) -> Result<(), NotAdmitted> {
+        let Some(enforced) = &self.0 else { return Ok(()) };
+        enforced.check(Protocol::Tcp, tcp.local_addr()?, tcp.peer_addr()?)
+    }
+
+    /// Checks the UDP socket at `peer`, which exchanges datagrams with `local`.
+    ///
+    /// # Errors
+    /// Fails unless that socket belongs to this member's user, or is on another machine.
+    pub fn check_udp(&self, local: SocketAddr, peer: SocketAddr) -> Result<(), NotAdmitted> {
+        let Some(enforced) = self.0.as_ref().filter(|enforced| enforced.covers_udp) else {
+            return Ok(());
+        };
+        enforced.check(Protocol::Udp, local, peer)
+    }
+}
+
+impl Enforced {
+    /// Looks up sockets of this process. That shows whether lookups work, and which id they report for its user.
+    fn new(ip: IpAddr) -> io::Result<Self> {
+        let owners = Owners::open()?;
+        let tcp = TcpListener::bind((ip, 0))?;
+        let user = owners.of_listener(Protocol::Tcp, tcp.local_addr()?)?;
+
+        let udp = UdpSocket::bind((ip, 0))?;
+        let udp_owner = owners.of_listener(Protocol::Udp, udp.local_addr()?);
+        let covers_udp = udp_owner.inspect_err(|error| warn_of_gap("UDP and QUIC", error)).is_ok();
+
+        Ok(Self { user, owners, covers_udp, last_warning: Mutex::default() })
+    }
+
+    fn check(
+        &self,
+        protocol: Protocol,
+        local: SocketAddr,
+        peer: SocketAddr,
+    ) -> Result<(), NotAdmitted> {
+        // Only a dial of another machine has no loopback end. A local process may connect from any address of this machine.
+        if !is_loopback(local.ip()) && !is_loopback(peer.ip()) {
+            return Ok(());
+        }
+
+        let peer_user = self.owners.of_peer(protocol, local, peer)?;
+        if peer_user == self.user {
+            return Ok(());
+        }
+
+        let mut last_warning = lock(&self.last_warning);
+        if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *last_warning = Some(Instant::now());
+            tracing::warn!(target: LOG, %peer, peer_uid = peer_user, uid = self.user, "refused a peer: {OTHER_USER}");
+        }
+        Err(NotAdmitted::OtherUser)
+    }
+}
+
+fn is_loopback(ip: IpAddr) -> bool {
+    ip.to_canonical().is_loopback()
+}
+
+fn warn_of_gap(traffic: &str, error: &io::Error) {
+    // On other systems the limit is documented, and a warning would appear at every local start.
+    if cfg!(target_os = "linux") {
+        tracing::warn!(
+            target: LOG,
+            traffic,
+            %error,
+            "cannot find the users of local peers, so every user of this machine is admitted: set `psk` to a key file"
+        );
+    }
+}
