@@ -1,8 +1,8 @@
 //! Pogo's gossip engine: cluster membership and record replication.
 //!
 //! This crate is the shared implementation of the gossip and libp2p backends. Applications use it
-//! through `pogo::gossip` or `pogo::libp2p`, and need only [`timing::Timing`] from here. The
-//! protocol modules are internal and hidden from the documentation.
+//! through `pogo::gossip` or `pogo::libp2p`, and need only [`timing::Timing`] from here. Any
+//! release may change the other modules.
 //!
 //! A process runs one engine per cluster, shared by all its supervisors. The engine tracks the
 //! other processes (SWIM with Lifeguard) and replicates records. It is sans-IO: messages and time
@@ -20,41 +20,17 @@
 
 mod block_alloc;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod driver;
-#[doc(hidden)]
 pub mod engine;
-#[doc(hidden)]
 pub mod message;
-#[doc(hidden)]
 pub mod owned_records;
-#[doc(hidden)]
 pub mod peer;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod persistence;
-#[doc(hidden)]
 pub mod shared_records;
-#[doc(hidden)]
 pub mod swim;
 pub mod timing;
 mod voter_list;
 
-#[cfg(feature = "runtime")]
-pub use pogo_core::backend::key;
-pub use pogo_core::codec;
-
 /// The `tracing` target of the gossip engine and its transports.
 pub const LOG: &str = "pogo::gossip";
-
-// Module paths from 0.1.0.
-
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use self::persistence as data;
-
-#[doc(hidden)]
-pub use self::owned_records as owned;
-
-#[doc(hidden)]
-pub use self::shared_records as shared;

@@ -65,12 +65,12 @@ pub enum Message<A = SocketAddr> {
 
 /// A notice about the link itself.
 ///
-/// A signal is encoded as [`Message::Answered`] with a request id that is never assigned. Version
-/// 0.1.0 ignores such a message, whereas it closes the link on an unknown message type.
+/// A signal is encoded as [`Message::Answered`] with a request id that is never assigned. A peer
+/// ignores a signal that it does not know, whereas it closes the link on an unknown message type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signal {
-    /// The sender can decode compressed frames.
+    /// The sender can decode compressed frames. 0.8.0 compresses nothing until it has received this.
     AcceptsCompression,
     /// The sender is alive, although bulk data may be delaying its other messages.
     Heartbeat,
@@ -105,7 +105,7 @@ pub(crate) const CREDIT: u64 = END_OF_ROUND + 1;
 
 impl<A> Message<A> {
     /// Returns the notice that precedes a [`Message::PutAck`] if the sender's disk is failing. It is encoded like a
-    /// [`Signal`], so 0.3.0 and earlier ignore it.
+    /// [`Signal`].
     pub(crate) const fn in_memory(batch: u64) -> Self {
         Self::Answered(IN_MEMORY | (batch % IN_MEMORY))
     }

@@ -35,7 +35,6 @@ pub struct GossipConfig {
     pub(crate) bind: SocketAddr,
     pub(crate) seeds: Vec<HostPort>,
     pub(crate) key: Option<KeyRing>,
-    pub(crate) legacy_handshake: bool,
     pub(crate) plaintext: bool,
     /// The timing of the preset, which `failover` may shorten.
     pub(crate) timing: Timing,
@@ -91,7 +90,6 @@ impl GossipConfig {
             bind,
             seeds: Vec::new(),
             key: None,
-            legacy_handshake: true,
             plaintext: false,
             timing,
             advertise: None,
@@ -134,14 +132,6 @@ impl GossipConfig {
     #[must_use]
     pub fn keys(mut self, keys: KeyRing) -> Self {
         self.key = Some(keys);
-        self
-    }
-
-    /// Sets whether to connect to 0.1.0 members, whose handshake has no forward secrecy. The default
-    /// is `true`. Newer members always use Noise with each other. Without a key, this has no effect.
-    #[must_use]
-    pub const fn legacy_handshake(mut self, is_allowed: bool) -> Self {
-        self.legacy_handshake = is_allowed;
         self
     }
 

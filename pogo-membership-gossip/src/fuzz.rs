@@ -6,22 +6,16 @@
 use std::fmt::Debug;
 
 pub use pogo_core::fuzz::{key_ring, node_record, snapshot};
-use pogo_core::{id::ClusterName, runtime::BackendUrl};
-use pogo_gossip::{codec, data};
+use pogo_core::{codec, id::ClusterName, runtime::BackendUrl};
+use pogo_gossip::persistence;
 pub use pogo_net::wire::noise_fuzz::frames as noise;
+use pogo_net::wire::{
+    ANSWER_BYTES, FRAME_HEADER, HELLO_BYTES, Opener, Sealer, SecurityContext, check_answer_head,
+    check_hello_head,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{
-    address::HostPort,
-    key::Key,
-    message::Message,
-    swim::Packet,
-    url,
-    wire::{
-        ANSWER_BYTES, FRAME_HEADER, HELLO_BYTES, Opener, Sealer, SecurityContext,
-        check_answer_head, check_hello_head,
-    },
-};
+use crate::{address::HostPort, key::Key, message::Message, swim::Packet, url};
 
 /// Handshake salts used by the streams in the corpus.
 const SALTS: ([u8; 24], [u8; 24]) = ([1; 24], [2; 24]);
@@ -71,26 +65,24 @@ pub fn handshake(bytes: &[u8]) {
 
 /// Checks decoding of `bytes` as a stream of frames and as a decrypted message.
 pub fn frame(bytes: &[u8]) {
-    for security in contexts() {
-        let Some((_, mut opener)) = stream(&security) else { continue };
-        let mut rest = bytes;
-        while let Some((header, tail)) = rest.split_first_chunk::<FRAME_HEADER>() {
-            let Ok(length) = opener.length(*header) else { break };
-            let Some((frame, tail)) = tail.split_at_checked(length) else { break };
-            let Ok(message) = opener.open::<Message>(&mut frame.to_vec()) else { break };
-            assert_stable(&message);
-            rest = tail;
-        }
+    let Some((_, mut opener)) = stream() else { return };
+    let mut rest = bytes;
+    while let Some((header, tail)) = rest.split_first_chunk::<FRAME_HEADER>() {
+        let Ok(length) = opener.length(*header) else { break };
+        let Some((frame, tail)) = tail.split_at_checked(length) else { break };
+        let Ok(message) = opener.open::<Message>(&mut frame.to_vec()) else { break };
+        assert_stable(&message);
+        rest = tail;
     }
+
     let Ok(message) = codec::decode::<Message>(bytes) else { return };
     assert_stable(&message);
-    for security in contexts() {
-        let Some((mut sealer, mut opener)) = stream(&security) else { continue };
-        let mut bytes = Vec::new();
-        assert_eq!(sealer.seal(&message, &mut bytes), Ok(()), "{message:?}");
-        let read = bytes.get_mut(FRAME_HEADER..).map(|frame| opener.open(frame));
-        assert_eq!(read, Some(Ok(message.clone())));
-    }
+
+    let Some((mut sealer, mut opener)) = stream() else { return };
+    let mut bytes = Vec::new();
+    assert_eq!(sealer.seal(&message, &mut bytes), Ok(()), "{message:?}");
+    let read = bytes.get_mut(FRAME_HEADER..).map(|frame| opener.open(frame));
+    assert_eq!(read, Some(Ok(message)));
 }
 
 /// Checks decoding of `bytes` as decrypted frames of calls between members.
@@ -101,8 +93,8 @@ pub fn calls(bytes: &[u8]) {
 /// Checks reading `bytes` as a data file, and that the recovered changes survive a round trip.
 pub fn records(bytes: &[u8]) {
     let mut read = Vec::new();
-    let extent = data::read(bytes, |payload| {
-        let changes = data::decode(payload);
+    let extent = persistence::read(bytes, |payload| {
+        let changes = persistence::decode(payload);
         read.extend(changes.clone().into_iter().flatten());
         changes.is_some()
     });
@@ -110,9 +102,9 @@ pub fn records(bytes: &[u8]) {
     assert_eq!(extent.end + extent.torn, bytes.len() as u64, "{extent:?}");
     let mut whole = Vec::new();
     let mut again = Vec::new();
-    data::encode(&read, &mut whole);
-    let extent = data::read(&whole[..], |payload| {
-        again.extend(data::decode(payload).into_iter().flatten());
+    persistence::encode(&read, &mut whole);
+    let extent = persistence::read(&whole[..], |payload| {
+        again.extend(persistence::decode(payload).into_iter().flatten());
         true
     });
     assert!(extent.is_ok_and(|it| it.damaged + it.torn == 0), "rewritten data is corrupt");
@@ -146,8 +138,9 @@ pub fn url(bytes: &[u8]) {
     }
 }
 
-/// Runs the corpus handshake and returns the ciphers for the acceptor-to-dialler direction.
-fn stream(security: &SecurityContext) -> Option<(Sealer, Opener)> {
+/// Runs the corpus handshake of plaintext mode, and returns the ciphers for the acceptor-to-dialler direction.
+fn stream() -> Option<(Sealer, Opener)> {
+    let security = SecurityContext::new(&ClusterName::new("pogo").ok()?, None);
     let (hello, dialling) = security.dial(SALTS.0).ok()?;
     let welcome = security.accept(&hello, &SALTS.1).ok()?;
     let (_, opener) = dialling.welcomed(&welcome.answer).ok()?;
@@ -171,12 +164,12 @@ mod tests {
         record::{Key as RecordKey, Record, Stage, Stamp, Version},
         time::WallTime,
     };
+    use pogo_gossip::shared_records::{Change, ScopedKey, SharedStore, SyncMessage};
 
     use super::*;
     use crate::{
         message::Hello,
         peer::{Life, PeerId, Update},
-        shared::{Change, ScopedKey, SharedStore, SyncMessage},
         swim::Body,
     };
 
@@ -250,9 +243,10 @@ mod tests {
             seeds.push(("datagram", whole));
             let (hello, _) = security.dial(SALTS.0).unwrap();
             seeds.push(("handshake", hello.to_vec()));
-            let answer = security.accept(&hello, &SALTS.1).unwrap().answer;
-            seeds.push(("handshake", answer.to_vec()));
-            let mut sealer = stream(&security).unwrap().0;
+            // With a key, a stream continues with Noise, which has its own target.
+            let Ok(welcome) = security.accept(&hello, &SALTS.1) else { continue };
+            seeds.push(("handshake", welcome.answer.to_vec()));
+            let mut sealer = stream().unwrap().0;
             let mut frames = Vec::new();
             for message in messages() {
                 sealer.seal(&message, &mut frames).unwrap();
@@ -299,7 +293,7 @@ mod tests {
         assert!(matches!(&changes[2..], [Change::Dropped(_), Change::Buried(_)]));
         let mut bytes = Vec::new();
         for change in changes.chunks(1) {
-            data::encode(change, &mut bytes);
+            persistence::encode(change, &mut bytes);
         }
         bytes
     }

@@ -15,18 +15,16 @@ pub mod fuzz;
 mod membership;
 mod sockets;
 mod url;
-#[doc(hidden)]
-pub mod wire;
+mod wire;
 
-pub use pogo_core::backend::NoHostPort;
-use pogo_gossip::LOG;
-#[doc(hidden)]
-pub use pogo_gossip::{driver, engine, message, owned, peer, shared, swim};
+#[doc(inline)]
+pub use pogo_core::backend::{NoHostPort, key};
+use pogo_gossip::{LOG, driver, engine, message, peer, swim};
 #[doc(inline)]
 pub use pogo_gossip::{
     driver::{Refusals, Traffic},
     engine::Form,
-    key, timing,
+    timing,
 };
 
 pub use self::{
@@ -34,7 +32,3 @@ pub use self::{
     membership::{Endpoint, GossipMembership, endpoints},
     url::GossipOnly,
 };
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `fuzz`")]
-pub use self::fuzz as laws;

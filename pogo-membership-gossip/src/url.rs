@@ -6,7 +6,7 @@ use pogo_core::{
     backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
     id::ClusterName,
 };
-use pogo_net::parameter::Parameter;
+use pogo_net::parameter::{Parameter, skip_handshake_choice};
 
 use crate::{
     address::HostPort,
@@ -21,13 +21,13 @@ use crate::{
 ///
 /// `BIND` is the listen address, such as `127.0.0.1`, `localhost`, `0.0.0.0:7946` or `[::1]:0`. The
 /// default port is 7946, and port 0 picks a free one. A non-loopback address requires `key` or
-/// `plaintext=yes`. All other parameters are optional.
+/// `plaintext=yes`. On loopback without a key, a member on Linux admits only processes of its own
+/// user. All other parameters are optional.
 ///
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `seeds=A,B` | Members to contact, as `HOST` or `HOST:PORT`. A name may resolve to many members, including this one. |
 /// | `psk=FILE` or `key=FILE` | The cluster's pre-shared keys, one per line. The file is reloaded; see [`KeyRing`]. |
-/// | `legacy_handshake=no` | Reject 0.1.0 members, whose handshake has no forward secrecy. |
 /// | `plaintext=yes` | Run without a key even if other machines can reach `BIND`. |
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
@@ -85,7 +85,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let plaintext = url.choice("plaintext", &[("yes", true)])?;
     let data = url.take("data");
-    let legacy_handshake = url.choice("legacy_handshake", &[("yes", true), ("no", false)])?;
+    skip_handshake_choice(&mut url, "legacy_handshake")?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
         config = config.non_voter();
@@ -109,9 +109,6 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     }
     if let Some(file) = key {
         config = config.keys(KeyRing::watch(file).map_err(|error| setting(&error))?);
-        config = config.legacy_handshake(legacy_handshake.unwrap_or(true));
-    } else if legacy_handshake.is_some() {
-        return Err(setting(&"`legacy_handshake` needs `key`"));
     }
     config.check().map_err(|error| setting(&error))?;
     Ok(UrlSettings { config, cluster: ClusterName::new(cluster)?, name, naming })
@@ -226,7 +223,6 @@ mod tests {
             .seeds(["a:7946", "b:1"].map(|seed| seed.trim_end_matches(":7946")))
             .unwrap()
             .key(Key::from_text(KEY).unwrap())
-            .legacy_handshake(false)
             .timing(Timing::WAN)
             .advertise("10.0.0.1")
             .unwrap()
@@ -271,7 +267,6 @@ mod tests {
             ("gossip://127.0.0.1?form=maybe", "expected one of: alone, never"),
             ("gossip://127.0.0.1?plaintext=no", "expected one of: yes"),
             ("gossip://127.0.0.1?key=no/such.key", "cannot read the key file no/such.key"),
-            ("gossip://127.0.0.1?legacy_handshake=no", "`legacy_handshake` needs `key`"),
             ("gossip://127.0.0.1?key=a&psk=b", "`psk` and `key` are the same setting"),
             ("gossip://127.0.0.1?cluster=", "cluster name is empty"),
             ("gossip://127.0.0.1?name=", "member name is empty"),

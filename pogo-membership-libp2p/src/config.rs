@@ -3,12 +3,11 @@
 use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
 use libp2p::Multiaddr;
-use pogo_core::membership::Role;
-use pogo_gossip::{
-    engine::Form,
-    key::{Key, KeyRing},
-    timing::Timing,
+use pogo_core::{
+    backend::key::{Key, KeyRing},
+    membership::Role,
 };
+use pogo_gossip::{engine::Form, timing::Timing};
 
 use crate::{
     address::{AddressError, PeerAddress, is_relayed, listen},

@@ -67,12 +67,6 @@ pub fn url(bytes: &[u8]) {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `handshake`")]
-pub fn greeting(bytes: &[u8]) {
-    handshake(bytes);
-}
-
 #[cfg(test)]
 mod tests {
     use std::{fs, path::Path};

@@ -7,8 +7,10 @@ use std::{
 };
 
 use libp2p::identity::Keypair;
-use pogo_core::runtime::BackendUrl;
-use pogo_gossip::key::{Key, KeyError};
+use pogo_core::{
+    backend::key::{Key, KeyError},
+    runtime::BackendUrl,
+};
 
 use crate::{
     LOG,

@@ -22,10 +22,11 @@ mod url;
 mod wire;
 
 #[doc(inline)]
+pub use pogo_core::backend::key::KeyRing;
+#[doc(inline)]
 pub use pogo_gossip::{
     driver::{Refusals, Traffic},
     engine::Form,
-    key::KeyRing,
     timing::Timing,
 };
 
@@ -40,7 +41,3 @@ pub use self::{
     membership::{Endpoint, Libp2pMembership, endpoints},
     url::Libp2pOnly,
 };
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `fuzz`")]
-pub use self::fuzz as laws;

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use pogo_core::{
-    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
+    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings, key::KeyRing},
     id::ClusterName,
 };
-use pogo_gossip::{engine::Form, key::KeyRing, timing::Timing};
+use pogo_gossip::{engine::Form, timing::Timing};
 
 use crate::{
     allow_list::AllowList,
@@ -147,7 +147,8 @@ fn setting(reason: &(impl ToString + ?Sized)) -> BackendError {
 
 #[cfg(test)]
 mod tests {
-    use pogo_gossip::key::Key;
+
+    use pogo_core::backend::key::Key;
 
     use super::*;
 

@@ -12,10 +12,10 @@ use pogo_conformance::{
     Cluster, Harness, HarnessError, Means, Process, conformance_tests, free_address,
 };
 use pogo_core::{
+    backend::key::Key,
     id::{ClusterName, Scope},
     membership::{Capabilities, Membership},
 };
-use pogo_gossip::key::Key;
 use pogo_membership_libp2p::{Form, Libp2pConfig, Libp2pMembership};
 
 use super::members::loopback;

@@ -62,7 +62,3 @@ pub async fn accept_all<H>(
         unauthenticated.insert(number, handle);
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_PENDING_HANDSHAKES`")]
-pub const MAX_STRANGERS: usize = MAX_PENDING_HANDSHAKES;

@@ -113,10 +113,6 @@ fn addresses() -> Vec<IpAddr> {
     all.filter(if_addrs::Interface::is_oper_up).map(|it| it.ip()).collect()
 }
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FALLBACK_REASON`")]
-pub const STOPGAP: &str = FALLBACK_REASON;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,8 @@
-//! URL parameters that have a name common to all backends, and an older one.
+//! URL parameters that gossip and calls over a store have in common.
 
 use pogo_core::backend::{BackendError, BackendUrl};
 
-/// A parameter as the URL gives it.
+/// A parameter that has two names, as the URL gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parameter {
@@ -32,4 +32,14 @@ impl Parameter {
             [one, other] => Ok(one.or(other)),
         }
     }
+}
+
+/// Removes the parameter `name`, with which a URL for 0.8.0 turns off a handshake without forward secrecy.
+///
+/// Members never use that handshake, so the value has no effect.
+///
+/// # Errors
+/// Returns [`BackendError::Setting`] unless the value is `yes` or `no`.
+pub fn skip_handshake_choice(url: &mut BackendUrl, name: &'static str) -> Result<(), BackendError> {
+    url.choice(name, &[("yes", ()), ("no", ())]).map(drop)
 }

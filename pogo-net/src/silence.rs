@@ -1,7 +1,6 @@
 //! Fails a TCP connection whose packets are no longer acknowledged, for example because a firewall has lost its state.
 //!
-//! The peer's kernel sends the acknowledgements. A slow or paused process therefore keeps its connections, and the peer can
-//! run any release.
+//! The peer's kernel sends the acknowledgements. A slow or paused process therefore keeps its connections.
 //!
 //! * While nothing is in flight, TCP keepalive probes the peer.
 //! * While data is in flight, the kernel sends no keepalives, and Linux retransmits for 15 minutes. The reader of the stream
@@ -12,7 +11,6 @@
 
 use std::{
     io,
-    panic::AssertUnwindSafe,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -40,7 +38,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct SilenceDetector {
     /// The first poll creates the timer, so that it belongs to the reader's runtime.
-    next_check: Option<AssertUnwindSafe<Pin<Box<Sleep>>>>,
+    next_check: Option<Pin<Box<Sleep>>>,
 }
 
 impl SilenceDetector {
@@ -59,8 +57,7 @@ impl SilenceDetector {
 
     /// Completes with an error of the kind `TimedOut` once the connection is silent. Call this whenever a read is pending.
     pub(crate) fn poll(&mut self, tcp: &TcpStream, context: &mut Context<'_>) -> Poll<io::Error> {
-        let first_check = || AssertUnwindSafe(Box::pin(sleep(SILENCE_LIMIT)));
-        let next_check = &mut self.next_check.get_or_insert_with(first_check).0;
+        let next_check = self.next_check.get_or_insert_with(|| Box::pin(sleep(SILENCE_LIMIT)));
 
         loop {
             ready!(next_check.as_mut().poll(context));

@@ -9,6 +9,7 @@ use std::{
 use bytes::{Buf, BytesMut};
 use pogo_core::{
     backend::random,
+    codec::Refusal,
     membership::{Incoming, Stream},
 };
 use tokio::{
@@ -17,11 +18,13 @@ use tokio::{
 };
 
 use crate::{
+    LOG,
     local_user::NotAdmitted,
     silence::SilenceDetector,
+    throttle::Throttle,
     wire::{
-        ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused,
-        Reject, Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls, noise,
+        ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refused, Reject,
+        Sealer, SecurityContext, VERSION, check_answer_head, check_hello_head, is_for_calls, noise,
     },
 };
 
@@ -132,7 +135,7 @@ pub(crate) async fn accept_after_head(
     let authenticated = if noise::is_offered(security, &hello) {
         accept_noise(tcp, security, &hello).await?
     } else {
-        accept_legacy(tcp, security, &hello).await?
+        accept_plaintext(tcp, security, &hello).await?
     };
     Ok((authenticated, purpose))
 }
@@ -155,7 +158,7 @@ async fn accept_noise(
     Ok(Authenticated { tcp, sealer, opener })
 }
 
-async fn accept_legacy(
+async fn accept_plaintext(
     mut tcp: TcpStream,
     security: &SecurityContext,
     hello: &[u8; HELLO_BYTES],
@@ -163,7 +166,12 @@ async fn accept_legacy(
     let salt = random().map_err(classify_io_error)?;
     let mut welcome = match security.accept(hello, &salt) {
         Ok(welcome) => welcome,
-        Err(refused) => return Err(reject(tcp, refused).await),
+        Err(refused) => {
+            if refused.0 == Refusal::Version(VERSION) {
+                warn_of_outdated_peer(&tcp);
+            }
+            return Err(reject(tcp, refused).await);
+        }
     };
     tcp.write_all(&welcome.answer).await.map_err(classify_io_error)?;
     let mut header = [0; FRAME_HEADER];
@@ -172,6 +180,17 @@ async fn accept_legacy(
     tcp.read_exact(&mut proof).await.map_err(classify_io_error)?;
     welcome.opener.check_proof(&mut proof).map_err(Some)?;
     Ok(Authenticated { tcp, sealer: welcome.sealer, opener: welcome.opener })
+}
+
+/// Logs that a peer with the key was refused because it does not support Noise.
+fn warn_of_outdated_peer(tcp: &TcpStream) {
+    static WARNINGS: Throttle = Throttle::new();
+
+    if let Ok(peer) = tcp.peer_addr()
+        && WARNINGS.allows()
+    {
+        tracing::warn!(target: LOG, %peer, "refused a peer: {}", Reject::Outdated);
+    }
 }
 
 async fn reject(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
@@ -200,8 +219,7 @@ pub async fn dial_handshake(
     mut tcp: TcpStream,
     security: &SecurityContext,
 ) -> Result<Authenticated, Failed> {
-    let (hello, dialling) =
-        security.dial(noise::offer(security, random()?)).map_err(io::Error::other)?;
+    let (hello, dialling) = security.dial(random()?).map_err(io::Error::other)?;
     let mut answer = [0; ANSWER_BYTES];
     let (head, rest) = answer.split_first_chunk_mut::<HEAD_BYTES>().ok_or(Reject::Foreign)?;
     tcp.set_nodelay(true)?;
@@ -219,7 +237,11 @@ pub async fn dial_handshake(
     // The hello contains nothing secret, and lets the peer log its own refusal.
     security.users().check_tcp(&tcp)?;
     tcp.read_exact(rest).await?;
-    let (mut sealer, opener) = dialling.welcomed(&answer)?;
+    let (mut sealer, opener) = dialling.welcomed(&answer).inspect_err(|reject| {
+        if *reject == Reject::Outdated {
+            warn_of_outdated_peer(&tcp);
+        }
+    })?;
     let mut proof = Vec::new();
     sealer.prove(&mut proof).map_err(io::Error::other)?;
     tcp.write_all(&proof).await?;
@@ -376,23 +398,3 @@ impl fmt::Debug for SecureStream {
             .finish_non_exhaustive()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SecurityContexts`")]
-pub type Realms<'a> = SecurityContexts<'a>;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Authenticated`")]
-pub type Proved = Authenticated;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SecureStream`")]
-pub type Sealed = SecureStream;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `accept_handshake`")]
-pub use self::accept_handshake as welcome;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `dial_handshake`")]
-pub use self::dial_handshake as introduce;

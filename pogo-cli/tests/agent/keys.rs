@@ -78,7 +78,7 @@ fn rotate(scheme: &str, key_parameter: &str) {
 
 #[test]
 fn gossip_rotation_keeps_streams_open_and_excludes_the_old_key() {
-    rotate("gossip", "legacy_handshake=no&key");
+    rotate("gossip", "key");
 }
 
 #[cfg(feature = "libp2p")]

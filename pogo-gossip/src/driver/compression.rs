@@ -1,6 +1,6 @@
 //! Compresses large frames with DEFLATE, before they are encrypted.
 //!
-//! Each side announces support after its `Hello`. Frames are compressed independently, so a link
+//! Frames are compressed independently, so a link
 //! holds no compression state and a broadcast is compressed only once.
 
 use std::{borrow::Cow, cell::OnceCell};
@@ -9,11 +9,9 @@ use miniz_oxide::{
     deflate::compress_to_vec,
     inflate::{TINFLStatus, decompress_to_vec_with_limit},
 };
+use pogo_core::codec::{MAX_MESSAGE, Refusal};
 
-use crate::{
-    codec::{MAX_MESSAGE, Refusal},
-    message::{Message, Signal},
-};
+use crate::message::Message;
 
 /// The first byte of a compressed frame body. Other bodies start with a small enum tag.
 const MARKER: u8 = 0x7f;
@@ -25,19 +23,13 @@ const LEVEL: u8 = 2;
 /// Decides which messages to compress on one link.
 #[derive(Debug, Clone, Copy)]
 pub struct Compression {
-    is_accepted: bool,
     is_loopback: bool,
 }
 
 impl Compression {
-    /// Creates the state of a new link, which compresses nothing yet.
+    /// Returns the policy for a link.
     pub const fn new(is_loopback: bool) -> Self {
-        Self { is_accepted: false, is_loopback }
-    }
-
-    /// Enables compression if the received `message` announces support for it.
-    pub const fn observe<A>(&mut self, message: &Message<A>) {
-        self.is_accepted |= message.is_signal(Signal::AcceptsCompression);
+        Self { is_loopback }
     }
 
     /// Returns whether to compress `message` if it is large. On loopback, new writes are exempt
@@ -47,7 +39,7 @@ impl Compression {
             || matches!(message, Message::Owned(delta) if delta.from > 0);
         let has_records =
             matches!(message, Message::Put { .. } | Message::Owned(_) | Message::Sync(_));
-        self.is_accepted && has_records && !(is_write && self.is_loopback)
+        has_records && !(is_write && self.is_loopback)
     }
 }
 
@@ -98,13 +90,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_compressed_until_the_peer_announces_support() {
+    fn new_writes_are_compressed_except_on_loopback() {
         let put: Message = Message::Put { batch: 1, records: Vec::new(), more: false };
-        let mut compression = Compression::new(false);
-        compression.observe(&Message::<()>::Answered(1));
-        assert!(!compression.applies_to(&put));
-        compression.observe(&Signal::AcceptsCompression.message::<()>());
-        assert!(compression.applies_to(&put));
+        assert!(Compression::new(false).applies_to(&put));
+        assert!(!Compression::new(true).applies_to(&put));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use pogo_core::codec::{MAX_MESSAGE, Refusal};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc},
@@ -18,11 +19,7 @@ use tokio::{
 };
 
 use super::Counters;
-use crate::{
-    LOG,
-    codec::{MAX_MESSAGE, Refusal},
-    engine::LinkId,
-};
+use crate::{LOG, engine::LinkId};
 
 /// Size of a frame's length prefix, in bytes.
 pub const FRAME_HEADER: usize = 4;
@@ -80,20 +77,12 @@ pub trait Decoder: Send + 'static {
     /// Returns a [`Refusal`] if the length is too large or too small.
     fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal>;
 
-    /// Decodes the next frame body, possibly modifying it in place.
+    /// Decodes the next frame body, possibly modifying it in place. Also returns the message's
+    /// uncompressed size in bytes, which is used for backpressure.
     ///
     /// # Errors
     /// Returns a [`Refusal`] if the frame is invalid. The link is then closed.
-    fn decode(&mut self, frame: &mut [u8]) -> Result<Self::Message, Refusal>;
-
-    /// Like [`decode`](Self::decode), but also returns the message's uncompressed size in bytes,
-    /// which is used for backpressure.
-    ///
-    /// # Errors
-    /// Returns a [`Refusal`] if the frame is invalid. The link is then closed.
-    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Self::Message, usize), Refusal> {
-        Ok((self.decode(frame)?, frame.len()))
-    }
+    fn decode(&mut self, frame: &mut [u8]) -> Result<(Self::Message, usize), Refusal>;
 
     /// Returns a no-op message that the reader can deliver at any time as a keepalive.
     fn sign_of_life(&self) -> Self::Message;
@@ -107,10 +96,6 @@ pub enum LinkEvent<M> {
     /// The link closed. No more events follow for it.
     Closed(LinkId),
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LinkEvent`")]
-pub use self::LinkEvent as LinkNews;
 
 /// A batch of messages received on one link.
 #[derive(Debug)]
@@ -445,7 +430,7 @@ where
             }
             let mut frame = buffer.split_to(length);
             let (_, body) = frame.split_at_mut(FRAME_HEADER);
-            match self.decoder.decode_sized(body) {
+            match self.decoder.decode(body) {
                 Ok((message, size)) => {
                     messages.push(message);
                     bytes += FRAME_HEADER + size;
@@ -513,8 +498,8 @@ mod tests {
             Ok(usize::try_from(u32::from_le_bytes(header)).unwrap())
         }
 
-        fn decode(&mut self, frame: &mut [u8]) -> Result<Vec<u8>, Refusal> {
-            Ok(frame.to_vec())
+        fn decode(&mut self, frame: &mut [u8]) -> Result<(Vec<u8>, usize), Refusal> {
+            Ok((frame.to_vec(), frame.len()))
         }
 
         fn sign_of_life(&self) -> Vec<u8> {
@@ -570,8 +555,8 @@ mod tests {
             Plain.length(header)
         }
 
-        fn decode(&mut self, frame: &mut [u8]) -> Result<Option<usize>, Refusal> {
-            Ok(Some(frame.as_ptr().addr()))
+        fn decode(&mut self, frame: &mut [u8]) -> Result<(Option<usize>, usize), Refusal> {
+            Ok((Some(frame.as_ptr().addr()), frame.len()))
         }
 
         fn sign_of_life(&self) -> Option<usize> {

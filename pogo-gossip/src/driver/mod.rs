@@ -42,7 +42,6 @@ pub(crate) use self::{
     probe_results::ProbeResults,
     thread::{Command, Joining},
 };
-pub use pogo_core::backend::random;
 
 pub use self::{
     closed_port_probe::refuses_datagrams,
@@ -219,11 +218,3 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
 const fn longer(one: Duration, other: Duration) -> Duration {
     if one.as_nanos() > other.as_nanos() { one } else { other }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RunningTransport`")]
-pub type Standing<N> = RunningTransport<N>;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CallTransport`")]
-pub use self::CallTransport as Ways;

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use pogo_core::{
+    backend::random,
     id::{BootId, MemberId, Scope},
     membership::{Event, MemberMetadata, MembershipError, NameChoice},
     node::{Answer, MembershipRequest},
@@ -28,7 +29,7 @@ use tokio::{
 };
 
 use super::{
-    Network, Opened, ProbeResults, Settings, random, saved_peers::SavedPeers, timer::DeadlineTimer,
+    Network, Opened, ProbeResults, Settings, saved_peers::SavedPeers, timer::DeadlineTimer,
 };
 use crate::{
     LOG,

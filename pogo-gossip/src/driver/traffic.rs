@@ -2,9 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use pogo_core::runtime::Histogram;
-
-use crate::codec::Refusal;
+use pogo_core::{codec::Refusal, runtime::Histogram};
 
 /// Network statistics since the transport started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -27,8 +27,8 @@ pub(super) enum Step {
     Release,
 }
 
-/// One step of a dump. It is encoded as the id of an empty read, which 0.5.0 and earlier answer with the same id. That answer
-/// is a refusal, and the id plus one is a success.
+/// One step of a dump. It is encoded as the id of an empty read. An answer with the same id is a refusal, and one with the id
+/// plus one is a success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) dump: u64,
@@ -69,8 +69,6 @@ pub(super) struct Dump {
     pub(super) missing: BTreeSet<PeerId>,
     /// The other peers that have completed the first step.
     pub(super) holders: BTreeSet<PeerId>,
-    /// Whether a peer has refused the first step.
-    pub(super) has_older_peer: bool,
     pub(super) copy: Option<DumpPage>,
 }
 
@@ -79,7 +77,7 @@ impl Dump {
     pub(super) fn blocks_writes(&self, view: &View) -> bool {
         let holds = |peer: PeerId| peer == view.me() || self.holders.contains(&peer);
         // A cluster has fewer than twice as many voters, so a quorum of holders also outnumbers those that are not visible.
-        self.quorum.as_ref().map_or(self.missing.is_empty() && !self.has_older_peer, |quorum| {
+        self.quorum.as_ref().map_or(self.missing.is_empty(), |quorum| {
             quorum.is_hosted_by(view, holds) && !quorum.is_hosted_by(view, |peer| !holds(peer))
         })
     }
@@ -87,9 +85,6 @@ impl Dump {
     /// Returns why the current step has failed.
     pub(super) const fn failure(&self) -> &'static str {
         match self.step {
-            Step::Sync if self.has_older_peer => {
-                "members of 0.5.0 or earlier must be upgraded first"
-            }
             Step::Sync if self.quorum.is_some() => "too few voters have responded",
             Step::Sync => "a member has not responded",
             Step::Hold | Step::Release => {

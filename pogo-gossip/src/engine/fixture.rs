@@ -18,6 +18,7 @@ use super::{
     sessions::Sessions,
     topology::Topology,
     view::{Announced, View},
+    voters::Standing,
 };
 use crate::{
     message::Hello,
@@ -133,7 +134,7 @@ pub(super) fn member(number: u8) -> Announced {
     let id =
         MemberId { name: name(number), incarnation: Incarnation::default(), boot: boot(number) };
     let info = MemberInfo { id, status: MemberStatus::Active, metadata: Arc::default() };
-    Announced { peer: peer(number), info, standing: None, enforces_seals: false }
+    Announced { peer: peer(number), info, standing: Standing::default() }
 }
 
 pub(super) fn scope() -> Scope {

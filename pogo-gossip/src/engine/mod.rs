@@ -108,7 +108,6 @@ impl<A: Address> Engine<A> {
 
     /// Like [`new`](Self::new), if `failover` has shortened the detection window. Requests and joins may involve much data,
     /// so their timeouts still follow from `preset_window`.
-    #[doc(hidden)]
     pub fn with_preset_window(
         config: Config<A>,
         preset_window: Duration,

@@ -37,8 +37,7 @@ const WAIT_FOR_ALL: Duration = Duration::from_secs(1);
 /// Records up to this size are sent even if the reader has them.
 const UNCONDITIONAL_BYTES: usize = 16 * 1024;
 
-/// Returns the key that follows `key` in a request if the reader has this large record. No record has such a key, so
-/// 0.3.0 and earlier ignore it.
+/// Returns the key that follows `key` in a request if the reader has this large record. No record has such a key.
 fn validator(key: &ScopedKey, record: &Record) -> Option<ScopedKey> {
     record.value.as_ref().filter(|value| value.len() > UNCONDITIONAL_BYTES)?;
     let digest = xxh3_128(&postcard::to_allocvec(&record.stamp).ok()?);

@@ -16,18 +16,11 @@ pub(super) struct Screening<A> {
     muted: BTreeSet<LinkId>,
     /// The peers whose datagrams are discarded, oldest first.
     refused: VecDeque<PeerId>,
-    /// Whether the log has reported that a live member ignores the seal.
-    is_unenforced: bool,
 }
 
 impl<A> Screening<A> {
     pub(super) const fn new() -> Self {
-        Self {
-            held: BTreeMap::new(),
-            muted: BTreeSet::new(),
-            refused: VecDeque::new(),
-            is_unenforced: false,
-        }
+        Self { held: BTreeMap::new(), muted: BTreeSet::new(), refused: VecDeque::new() }
     }
 
     /// Holds a `Hello` back, and forgets the links that have closed.
@@ -69,10 +62,5 @@ impl<A> Screening<A> {
 
     pub(super) fn is_refused(&self, peer: PeerId) -> bool {
         self.refused.contains(&peer)
-    }
-
-    /// Records whether a live member ignores the seal. Returns whether that has changed.
-    pub(super) const fn set_unenforced(&mut self, is_unenforced: bool) -> bool {
-        std::mem::replace(&mut self.is_unenforced, is_unenforced) != is_unenforced
     }
 }

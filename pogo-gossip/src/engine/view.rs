@@ -36,11 +36,6 @@ impl MemberRecord {
     pub(super) fn decode_trailer(bytes: &[u8]) -> Option<Standing> {
         postcard::from_bytes::<(Self, Standing)>(bytes).ok().map(|(_, standing)| standing)
     }
-
-    /// Reads the flag that follows the trailer.
-    pub(super) fn enforces_seals(bytes: &[u8]) -> bool {
-        postcard::from_bytes::<(Self, Standing, bool)>(bytes).is_ok_and(|(.., flag)| flag)
-    }
 }
 
 /// A member that has been announced to the sessions in its scope.
@@ -48,16 +43,13 @@ impl MemberRecord {
 pub(super) struct Announced {
     pub(super) peer: PeerId,
     pub(super) info: MemberInfo,
-    /// `None` if the member runs 0.5.0 or earlier.
-    pub(super) standing: Option<Standing>,
-    /// `false` if the member runs 0.6.0 or earlier.
-    pub(super) enforces_seals: bool,
+    pub(super) standing: Standing,
 }
 
 impl Announced {
     /// Returns the member as the list of voters knows it, if it wants to vote.
     pub(super) fn applicant(&self) -> Option<Applicant> {
-        let candidacy = self.standing.and_then(|standing| standing.candidacy);
+        let candidacy = self.standing.candidacy;
         (candidacy.is_some() || self.info.metadata.role() == Role::Voter)
             .then(|| Applicant { name: self.info.id.name.clone(), candidacy })
     }
@@ -197,12 +189,6 @@ impl View {
 
     pub(super) fn voter_list(&self, scope: &Scope) -> Option<&VoterList> {
         self.voter_lists.get(scope)
-    }
-
-    /// Returns a member of any scope that would adopt a list in spite of a seal.
-    pub(super) fn member_ignoring_seals(&self) -> Option<&MemberName> {
-        let member = self.members.values().find(|member| !member.enforces_seals)?;
-        Some(&member.info.id.name)
     }
 
     /// Replaces the list of `scope`, and returns whether it has changed.

@@ -95,7 +95,3 @@ pub struct Change {
     #[serde(skip)]
     pub proof: Option<RecordSignature>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RecordSignature`")]
-pub type Proof = RecordSignature;

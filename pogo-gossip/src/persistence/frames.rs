@@ -11,10 +11,11 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, BytesMut};
+use pogo_core::codec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    LOG, codec,
+    LOG,
     shared_records::{Change, VALUE_MAX, record_bytes},
 };
 

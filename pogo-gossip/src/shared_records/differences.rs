@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::{Hashes, ScopedKey, SharedStore, SyncMessage, merkle_tree::LEVELS};
 
-/// The depth that marks the hashes of a dump. No node has it, so 0.5.0 and earlier ignore the message.
+/// The depth that marks the hashes of a dump. No node of the tree has it.
 pub(crate) const LEAF_HASHES: u8 = LEVELS;
 
 impl SharedStore {

@@ -107,7 +107,3 @@ pub enum SyncMessage {
         more: bool,
     },
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DeletionMarker`")]
-pub type Grave = DeletionMarker;

@@ -1,6 +1,6 @@
 //! Stores each list of voters as a shared record, whose versions are merged instead of replaced (R42).
 //!
-//! The records have a scope of their own, so no supervisor or snapshot sees them. Earlier releases replicate them like any other.
+//! The records have a scope of their own, so no supervisor or snapshot sees them.
 //! The *seal* of a list is an ordinary record in the voters' scope, which a restore writes.
 
 use bytes::Bytes;

@@ -132,7 +132,7 @@ impl Cluster {
         if !me.votes(Some(list)) {
             return self.copy(list, me, seat);
         }
-        let changed = self.list_older_voter(list).or_else(|| self.resize(list, candidacy.size));
+        let changed = self.seat_unlisted_voter(list).or_else(|| self.resize(list, candidacy.size));
         changed.map_or(Step::Vote, Step::Write)
     }
 
@@ -300,7 +300,7 @@ impl Cluster {
     }
 
     /// Gives a seat to a member that ignores the list, because it votes anyway.
-    fn list_older_voter(&self, list: &VoterList) -> Option<VoterList> {
+    fn seat_unlisted_voter(&self, list: &VoterList) -> Option<VoterList> {
         let member =
             self.eligible().find(|it| it.candidacy.is_none() && list.seat_of(it).is_none())?;
         Some(list.seating(member, self.vacancy(list)?))

@@ -29,10 +29,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::admission::{Claim, Cluster, Source, Step, Wait};
 
-/// The prefix of the keys of seals. Release 0.6.0 ignores the keys under `deploy/`.
+/// The prefix of the keys of seals. It is part of the stored format, although seals are unrelated to deploys.
 pub(crate) const SEAL_PREFIX: &str = "deploy/seal/";
 
-/// The first revision of a holder that has claimed the seat of its own disk. Release 0.6.0 would drop a further field.
+/// The first revision of a holder that has claimed the seat of its own disk. The stored format has no field for that fact.
 const RENAMED: u64 = 1 << 32;
 
 /// Identifies one unbroken copy of the records: a data directory, or the memory of a process that has none.
@@ -58,7 +58,7 @@ pub(crate) struct Candidacy {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Applicant {
     pub(crate) name: MemberName,
-    /// `None` if the member ignores the list, and votes at once. It runs 0.5.0 or earlier, or lacks `quorum=N`.
+    /// `None` if the member ignores the list, and votes at once. Its URL lacks `quorum=N`.
     pub(crate) candidacy: Option<Candidacy>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use pogo_net::machine::Machine;
+use pogo_net::local_address::Machine;
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval},

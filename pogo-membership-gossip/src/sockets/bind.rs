@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use pogo_core::membership::MembershipError;
-use pogo_net::machine::{FALLBACK_REASON, THIS};
+use pogo_net::local_address::{FALLBACK_REASON, THIS};
 use tokio::{
     net::{TcpListener, UdpSocket, lookup_host},
     time::timeout,

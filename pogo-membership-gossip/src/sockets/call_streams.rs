@@ -4,10 +4,10 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::membership::{Stream, Switchboard};
-use pogo_net::stream::SecureStream;
+use pogo_net::{stream::SecureStream, wire::SecurityContext};
 
 use super::{connections::dial_peer, network::Timeouts};
-use crate::{driver, wire::SecurityContext};
+use crate::driver;
 
 /// Opens outbound call streams and routes inbound ones.
 #[derive(Debug)]

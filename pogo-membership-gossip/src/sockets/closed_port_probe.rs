@@ -2,11 +2,13 @@
 
 use std::{io, net::SocketAddr};
 
+use pogo_core::backend::random;
+use pogo_net::wire::SecurityContext;
+
 use crate::{
-    driver::{random, refuses_datagrams},
+    driver::refuses_datagrams,
     peer::PeerId,
     swim::{Body, Packet},
-    wire::SecurityContext,
 };
 
 /// Returns whether the UDP port is closed. Never completes if nothing comes back, so use a timeout.

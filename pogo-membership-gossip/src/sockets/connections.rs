@@ -9,13 +9,15 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_core::backend::random;
 use pogo_net::{
     accept::accept_all,
-    machine::THIS,
+    local_address::THIS,
     stream::{
         Authenticated, Failed, Purpose, SecureStream, SecurityContexts, accept_handshake,
         dial_handshake,
     },
+    wire::SecurityContext,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -29,13 +31,7 @@ use super::{
     closed_port_probe::is_port_closed,
     network::{TaskEvent, Timeouts},
 };
-use crate::{
-    LOG,
-    address::HostPort,
-    driver::{Counters, random},
-    engine::DialError,
-    wire::SecurityContext,
-};
+use crate::{LOG, address::HostPort, driver::Counters, engine::DialError};
 
 /// The accept loop for inbound connections.
 pub(super) struct Listener {

@@ -10,8 +10,16 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{codec, membership::MembershipError};
-use pogo_net::{local_user::NotAdmitted, stream::Authenticated};
+use pogo_core::{
+    backend::random,
+    codec::{self, Refusal},
+    membership::MembershipError,
+};
+use pogo_net::{
+    local_user::NotAdmitted,
+    stream::Authenticated,
+    wire::{MAX_DATAGRAM, SecurityContext},
+};
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -34,13 +42,12 @@ use crate::{
         self, Counters, Network, Opened, Settings,
         compression::{Compression, FrameBody},
         link::{Link, LinkEvent, SendError, Shared},
-        random,
     },
     engine::{DialError, Input, LinkId, Target},
     message::Message,
     peer::PeerId,
     swim::Packet,
-    wire::{Decoder, Encoder, MAX_DATAGRAM, Refusal, SecurityContext},
+    wire::{Decoder, Encoder},
 };
 
 /// Maximum number of consecutive invalid datagrams to read before yielding to other work.
@@ -324,11 +331,9 @@ impl Sockets {
             }
             TaskEvent::Link(LinkEvent::Messages(delivery)) => {
                 let link = delivery.link;
-                if let Some((_, compression)) = self.links.get_mut(&link) {
-                    for message in delivery.messages {
-                        compression.observe(&message);
-                        self.inputs.push_back(Input::Received { link, message });
-                    }
+                if self.links.contains_key(&link) {
+                    let received = |message| Input::Received { link, message };
+                    self.inputs.extend(delivery.messages.into_iter().map(received));
                 }
                 drop(delivery.permit);
             }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use pogo_core::membership::MembershipError;
-use pogo_net::machine::THIS;
+use pogo_net::{local_address::THIS, wire::SecurityContext};
 use tokio::sync::watch;
 
 use super::{
@@ -25,7 +25,6 @@ use crate::{
     peer::PeerId,
     swim::FULL_MESH,
     timing::Timing,
-    wire::SecurityContext,
 };
 
 /// Transport state that other threads can read.
@@ -86,8 +85,7 @@ pub(super) async fn open(
         trust: Trust::default(),
     };
     let counters = Arc::new(Counters::default());
-    let security = SecurityContext::for_listener(&cluster, config.key, bound.addr.ip())
-        .legacy_handshake(config.legacy_handshake);
+    let security = SecurityContext::for_listener(&cluster, config.key, bound.addr.ip());
     let calls = security.for_calls();
     let ways = Arc::new(CallTransport { security: calls, time_limit, switchboard: Arc::default() });
     let traffic = Arc::clone(&counters);

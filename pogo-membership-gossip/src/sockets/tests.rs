@@ -11,7 +11,11 @@ use pogo_core::{
     membership::MembershipError,
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
 };
-use pogo_net::accept::MAX_PENDING_HANDSHAKES;
+use pogo_gossip::shared_records::ScopedKey;
+use pogo_net::{
+    accept::MAX_PENDING_HANDSHAKES,
+    wire::{MAX_DATAGRAM, SecurityContext},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -31,9 +35,7 @@ use crate::{
     key::Key,
     message::Message,
     peer::PeerId,
-    shared::ScopedKey,
     swim::{Body, Packet},
-    wire::{MAX_DATAGRAM, SecurityContext},
 };
 
 const LONG: Duration = Duration::from_secs(20);
@@ -395,7 +397,7 @@ async fn bad_datagrams_are_counted_and_dropped() {
 
 #[tokio::test]
 async fn invalid_handshakes_are_counted_and_closed() {
-    let mut peer = peer().await;
+    let mut peer = peer_of(security("pogo", None), LONG, Vec::new()).await;
     let (mut hello, _) = peer.security.dial([3; 24]).unwrap();
     let whole = hello;
     hello[4] = 9;
@@ -433,7 +435,7 @@ async fn bad_frames_close_only_their_own_link() {
         let mut outsider = TcpStream::connect(peer.addr).await.unwrap();
         let (hello, dialling) = peer.security.dial([3; 24]).unwrap();
         outsider.write_all(&hello).await.unwrap();
-        let mut answer = [0; crate::wire::ANSWER_BYTES];
+        let mut answer = [0; pogo_net::wire::ANSWER_BYTES];
         outsider.read_exact(&mut answer).await.unwrap();
         let (mut sealer, _) = dialling.welcomed(&answer).unwrap();
         let mut sent = Vec::new();
@@ -496,7 +498,7 @@ async fn non_local_bind_address_is_rejected_with_a_remedy() {
     assert!(error.contains("`advertise`"), "{error}");
 }
 
-/// Wildcard bind addresses are covered by the tests of `pogo_net::machine`.
+/// Wildcard bind addresses are covered by the tests of `pogo_net::local_address`.
 #[tokio::test]
 async fn advertised_address_is_the_one_set_or_bound() {
     let any = SocketAddr::from(([0, 0, 0, 0], 7000));

@@ -3,13 +3,9 @@
 #[cfg(test)]
 mod tests;
 
-use pogo_core::codec;
+use pogo_core::codec::{self, Refusal};
 use pogo_gossip::driver::{compression::decompress, link};
-pub use pogo_net::wire::{
-    ANSWER_BYTES, Dialling, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, MAX_DATAGRAM, MAX_MESSAGE,
-    Nonce, Opener, Refusal, Refused, Reject, Sealer, SecurityContext, VERSION, Welcome,
-    check_answer_head, check_hello_head, is_for_calls,
-};
+use pogo_net::wire::{FRAME_HEADER, Opener, Sealer};
 
 use crate::message::Message;
 
@@ -40,11 +36,7 @@ impl link::Decoder for Decoder {
         self.0.length(header)
     }
 
-    fn decode(&mut self, frame: &mut [u8]) -> Result<Message, Refusal> {
-        self.decode_sized(frame).map(|(message, _)| message)
-    }
-
-    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Message, usize), Refusal> {
+    fn decode(&mut self, frame: &mut [u8]) -> Result<(Message, usize), Refusal> {
         let body = decompress(self.0.open_bytes(frame)?)?;
         Ok((codec::decode(&body)?, body.len()))
     }
@@ -56,7 +48,3 @@ impl link::Decoder for Decoder {
 
 const _: () =
     assert!(FRAME_HEADER == link::FRAME_HEADER, "links and streams must use the same framing");
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SecurityContext`")]
-pub type Realm = SecurityContext;

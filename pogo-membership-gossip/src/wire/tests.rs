@@ -1,17 +1,19 @@
 use std::net::SocketAddr;
 
 use pogo_core::{
+    codec::MAX_MESSAGE,
     id::{BootId, ClusterName, Scope},
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
     time::WallTime,
 };
+use pogo_gossip::shared_records::ScopedKey;
+use pogo_net::wire::{Reject, SecurityContext, VERSION, check_answer_head, check_hello_head};
 
 use super::*;
 use crate::{
     key::Key,
     message::{Hello, Message},
     peer::{Life, PeerId, Update},
-    shared::ScopedKey,
     swim::{Body, Packet},
 };
 
@@ -58,7 +60,7 @@ fn hello() -> Message {
     })
 }
 
-/// The ciphers at both ends of a connection.
+/// The ciphers at both ends of a connection in plaintext mode. `pogo-net` tests those of Noise.
 struct Stream {
     dialler: (Sealer, Opener),
     acceptor: (Sealer, Opener),
@@ -154,65 +156,61 @@ fn oversized_packet_is_not_sealed() {
 
 #[test]
 fn stream_delivers_messages_in_order_in_both_directions() {
-    for security in contexts() {
-        let mut stream = stream(&security, &security, 1).unwrap();
-        let sent = [hello(), put(10), Message::InStep, put(1024 * 1024)];
-        for (from, to) in [
-            (&mut stream.dialler.0, &mut stream.acceptor.1),
-            (&mut stream.acceptor.0, &mut stream.dialler.1),
-        ] {
-            let mut bytes = Vec::new();
-            for message in &sent {
-                from.seal(message, &mut bytes).unwrap();
-            }
-            let received: Vec<_> = frames(to, &bytes)
-                .iter_mut()
-                .map(|frame| to.open::<Message>(frame).unwrap())
-                .collect();
-            assert_eq!(received, sent);
+    let security = security("pogo", None);
+    let mut stream = stream(&security, &security, 1).unwrap();
+    let sent = [hello(), put(10), Message::InStep, put(1024 * 1024)];
+    for (from, to) in [
+        (&mut stream.dialler.0, &mut stream.acceptor.1),
+        (&mut stream.acceptor.0, &mut stream.dialler.1),
+    ] {
+        let mut bytes = Vec::new();
+        for message in &sent {
+            from.seal(message, &mut bytes).unwrap();
         }
+        let received: Vec<_> =
+            frames(to, &bytes).iter_mut().map(|frame| to.open::<Message>(frame).unwrap()).collect();
+        assert_eq!(received, sent);
     }
 }
 
 #[test]
 fn replayed_reordered_reflected_and_spliced_frames_are_rejected() {
-    for security in contexts() {
-        let mut bytes = Vec::new();
-        let mut one = stream(&security, &security, 1).unwrap();
-        one.dialler.0.seal(&put(1), &mut bytes).unwrap();
-        one.dialler.0.seal(&put(2), &mut bytes).unwrap();
-        let sent = frames(&one.acceptor.1, &bytes);
+    let security = security("pogo", None);
+    let mut bytes = Vec::new();
+    let mut one = stream(&security, &security, 1).unwrap();
+    one.dialler.0.seal(&put(1), &mut bytes).unwrap();
+    one.dialler.0.seal(&put(2), &mut bytes).unwrap();
+    let sent = frames(&one.acceptor.1, &bytes);
 
-        let mut later = stream(&security, &security, 1).unwrap();
-        assert_eq!(
-            later.acceptor.1.open::<Message>(&mut sent[1].clone()),
-            Err(Refusal::Seal),
-            "skipped frame"
-        );
-        assert_eq!(
-            later.dialler.1.open::<Message>(&mut sent[0].clone()),
-            Err(Refusal::Seal),
-            "reflected frame"
-        );
-        let mut other = stream(&security, &security, 2).unwrap();
-        assert_eq!(
-            other.acceptor.1.open::<Message>(&mut sent[0].clone()),
-            Err(Refusal::Seal),
-            "spliced frame"
-        );
+    let mut later = stream(&security, &security, 1).unwrap();
+    assert_eq!(
+        later.acceptor.1.open::<Message>(&mut sent[1].clone()),
+        Err(Refusal::Seal),
+        "skipped frame"
+    );
+    assert_eq!(
+        later.dialler.1.open::<Message>(&mut sent[0].clone()),
+        Err(Refusal::Seal),
+        "reflected frame"
+    );
+    let mut other = stream(&security, &security, 2).unwrap();
+    assert_eq!(
+        other.acceptor.1.open::<Message>(&mut sent[0].clone()),
+        Err(Refusal::Seal),
+        "spliced frame"
+    );
 
-        assert_eq!(one.acceptor.1.open::<Message>(&mut sent[0].clone()), Ok(put(1)));
-        assert_eq!(
-            one.acceptor.1.open::<Message>(&mut sent[0].clone()),
-            Err(Refusal::Seal),
-            "replayed frame"
-        );
-    }
+    assert_eq!(one.acceptor.1.open::<Message>(&mut sent[0].clone()), Ok(put(1)));
+    assert_eq!(
+        one.acceptor.1.open::<Message>(&mut sent[0].clone()),
+        Err(Refusal::Seal),
+        "replayed frame"
+    );
 }
 
 #[test]
 fn oversized_frame_is_neither_sent_nor_accepted() {
-    let [security, _] = contexts();
+    let security = security("pogo", None);
     let mut stream = stream(&security, &security, 1).unwrap();
     let mut bytes = vec![1, 2, 3];
     assert_eq!(stream.dialler.0.seal(&put(MAX_MESSAGE), &mut bytes), Err(Refusal::Oversized));
@@ -229,11 +227,11 @@ fn oversized_frame_is_neither_sent_nor_accepted() {
 
 #[test]
 fn non_empty_frame_is_rejected_before_authentication() {
-    let [security, _] = contexts();
+    let security = security("pogo", None);
     let (hello, _) = security.dial([1; 24]).unwrap();
     let mut welcome = security.accept(&hello, &[2; 24]).unwrap();
     assert_eq!(welcome.opener.length(17_u32.to_le_bytes()), Err(Refusal::Oversized));
-    // Replaying another peer's hello does not prove possession of the key.
+    // Replaying another peer's hello does not complete the handshake.
     assert_eq!(welcome.opener.check_proof(&mut [0; 16]), Err(Refusal::Seal));
 }
 
@@ -253,7 +251,7 @@ fn key_or_cluster_mismatch_is_rejected_with_the_reason() {
 
 #[test]
 fn version_mismatch_gets_a_reply_and_a_foreign_protocol_does_not() {
-    let [security, _] = contexts();
+    let security = security("pogo", None);
     let (mut hello, _) = security.dial([1; 24]).unwrap();
     hello[4] = 2;
     let (refusal, answer) = security.accept(&hello, &[2; 24]).unwrap_err();
@@ -267,7 +265,7 @@ fn version_mismatch_gets_a_reply_and_a_foreign_protocol_does_not() {
 
 #[test]
 fn unauthenticated_response_is_rejected() {
-    let [security, _] = contexts();
+    let security = security("pogo", None);
     let (hello, dialling) = security.dial([1; 24]).unwrap();
     let mut answer = security.accept(&hello, &[2; 24]).unwrap().answer;
     answer[20] ^= 1;

@@ -8,10 +8,8 @@ use pogo_core::{
     id::ClusterName,
     membership::{Event, Membership, MembershipError},
 };
-use pogo_membership_gossip::{
-    GossipConfig, GossipMembership,
-    wire::{HEAD_BYTES, SecurityContext},
-};
+use pogo_membership_gossip::{GossipConfig, GossipMembership};
+use pogo_net::wire::{HEAD_BYTES, SecurityContext};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},

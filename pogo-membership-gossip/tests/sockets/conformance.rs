@@ -15,7 +15,7 @@ use pogo_core::{
     id::{ClusterName, MemberName, Scope},
     membership::{Capabilities, Membership},
 };
-use pogo_membership_gossip::{GossipConfig, GossipMembership, engine::Form, key::Key};
+use pogo_membership_gossip::{Form, GossipConfig, GossipMembership, key::Key};
 
 use super::{key, loopback, relay::Relays};
 

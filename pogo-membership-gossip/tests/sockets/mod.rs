@@ -27,7 +27,7 @@ use pogo_core::{
     runtime::SystemClock,
     time::Clock,
 };
-use pogo_membership_gossip::{GossipConfig, GossipMembership, Traffic, engine::Form, key::Key};
+use pogo_membership_gossip::{Form, GossipConfig, GossipMembership, Traffic, key::Key};
 use pogo_test_support::wait::yield_until;
 use tokio::time::{Instant, timeout};
 

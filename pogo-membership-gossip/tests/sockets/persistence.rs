@@ -24,7 +24,7 @@ use pogo_core::{
     },
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
 };
-use pogo_membership_gossip::{GossipConfig, GossipMembership, engine::Form};
+use pogo_membership_gossip::{Form, GossipConfig, GossipMembership};
 use tempfile::TempDir;
 
 use super::{Member, eventually, joining, keyed, loopback, seeded, wall};

@@ -7,10 +7,8 @@ use libp2p::{
     multiaddr::Protocol,
     swarm::{ConnectionId, ListenError, SwarmEvent},
 };
-use pogo_gossip::{
-    codec::Refusal,
-    engine::{DialError, LinkId},
-};
+use pogo_core::codec::Refusal;
+use pogo_gossip::engine::{DialError, LinkId};
 use tokio::time::Instant;
 
 use super::{Connection, Node, TaskEvent, behaviour::BehaviourEvent, links::HANDSHAKE_TIMEOUT};

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use libp2p::swarm::{ConnectionId, Stream};
+use pogo_core::codec::Refusal;
 use pogo_gossip::{
-    codec::Refusal,
     driver::{
         compression::Compression,
         link::{Link, LinkEvent},
@@ -215,9 +215,6 @@ impl Node {
             Payload::Message(Message::Owned(delta))
                 if !from.has(delta.owner) && self.by_peer.keys().any(|it| it.has(delta.owner)) => {}
             Payload::Message(message) => {
-                if let Some(open) = self.links.get_mut(&link) {
-                    open.compression.observe(&message);
-                }
                 self.inputs.push_back(Input::Received { link, message });
             }
             Payload::Datagram(packet) => {

@@ -17,11 +17,14 @@ use std::{
 };
 
 use hmac::{Hmac, KeyInit, Mac};
-use pogo_core::{id::ClusterName, store::lock};
-use pogo_gossip::{
+use pogo_core::{
+    backend::{
+        key::{Key, KeyRing},
+        random,
+    },
     codec::{Refusal, decode, encode},
-    driver::random,
-    key::{Key, KeyRing},
+    id::ClusterName,
+    store::lock,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::Sha256;

@@ -14,14 +14,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use pogo_core::codec::{MAX_MESSAGE, Refusal, decode, encode};
 use pogo_gossip::{
-    codec::{MAX_MESSAGE, Refusal, decode, encode},
     driver::{
         compression::decompress,
         link::{Decoder, Encoder, FRAME_HEADER},
     },
     message::Message,
-    owned::{Delta, RecordSignature},
+    owned_records::{Delta, RecordSignature},
     peer::{PeerId, Update},
     swim::Packet,
 };
@@ -171,11 +171,7 @@ impl Decoder for Reader {
         }
     }
 
-    fn decode(&mut self, frame: &mut [u8]) -> Result<Payload, Refusal> {
-        self.decode_sized(frame).map(|(payload, _)| payload)
-    }
-
-    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Payload, usize), Refusal> {
+    fn decode(&mut self, frame: &mut [u8]) -> Result<(Payload, usize), Refusal> {
         let body = decompress(frame)?;
         let payload = read(&body)?;
         if self.is_authorized(&payload) { Ok((payload, body.len())) } else { Err(Refusal::Seal) }

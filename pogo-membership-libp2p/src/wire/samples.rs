@@ -8,9 +8,9 @@ use pogo_core::{
 };
 use pogo_gossip::{
     message::{Hello, Message},
-    owned::{Delta, OwnedKey, OwnedStore, Progress},
+    owned_records::{Delta, OwnedKey, OwnedStore, Progress},
     peer::{Life, Update},
-    shared::{ScopedKey, SyncMessage},
+    shared_records::{ScopedKey, SyncMessage},
     swim::{Body, Packet},
 };
 

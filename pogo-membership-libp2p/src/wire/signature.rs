@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use libp2p::identity::{Keypair, ed25519::PublicKey};
 use pogo_gossip::{
-    owned::{Delta, MemberChanges, RecordSignature, Signer, Written},
+    owned_records::{Delta, MemberChanges, RecordSignature, Signer, Written},
     peer::PeerId,
 };
 use sha2::{Digest, Sha256};

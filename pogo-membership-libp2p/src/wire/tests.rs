@@ -1,10 +1,10 @@
 //! Tests frame encoding and sender authorization.
 
+use pogo_core::codec::{MAX_MESSAGE, Refusal};
 use pogo_gossip::{
-    codec::{MAX_MESSAGE, Refusal},
     driver::link::{Decoder, Encoder, FRAME_HEADER},
     message::Message,
-    owned::Delta,
+    owned_records::Delta,
     swim::Body,
 };
 
@@ -17,7 +17,7 @@ use crate::{identity::Identity, wire::address_record::AddressRecord};
 fn heard(from: Identity, message: &Message<Identity>) -> Result<Payload, Refusal> {
     let mut frame = Vec::new();
     Writer.encode(message, &mut frame).unwrap();
-    Reader { peer: from }.decode(&mut frame[FRAME_HEADER..])
+    Reader { peer: from }.decode(&mut frame[FRAME_HEADER..]).map(|(payload, _)| payload)
 }
 
 #[test]

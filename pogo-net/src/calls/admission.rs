@@ -1,19 +1,15 @@
 //! The request for a member, which follows the handshake of a call connection.
 //!
 //! ```text
-//! anonymous request   1   callee's boot id
-//! named request       2   callee's boot id   caller's boot id
-//! watch request       3   callee's boot id   caller's boot id
-//! hold request        4   callee's boot id   caller's boot id
+//! call request    2   callee's boot id   caller's boot id
+//! watch request   3   callee's boot id   caller's boot id
+//! hold request    4   callee's boot id   caller's boot id
 //! response            one byte
 //! ```
 //!
 //! A key does not show that two processes use the same store, because a copy of a database lists
 //! the members of the original. The caller therefore names itself, and the callee looks it up in
 //! its own [`Roster`].
-//!
-//! Releases up to 0.6.0 know only the anonymous request. They answer a named one with `UNKNOWN`,
-//! which later releases never do. The caller then repeats the request anonymously.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +19,7 @@ use std::{
 
 use pogo_core::{
     id::BootId,
-    membership::{Incoming, Stream, ask_for},
+    membership::{Incoming, Stream},
     store::lock,
 };
 use tokio::{
@@ -32,23 +28,24 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{credentials::Credentials, revocable::Grant, roster::Roster, watch};
-use crate::{stream::SecureStream, wire::noise::key_pair::PublicKey};
+use super::{LOG, credentials::Credentials, revocable::Grant, roster::Roster, watch};
+use crate::{stream::SecureStream, throttle::Throttle, wire::noise::key_pair::PublicKey};
 
+/// A request that does not name its caller, and is therefore refused.
 const ANONYMOUS: u8 = 1;
-pub(super) const NAMED: u8 = 2;
-/// Sent only to a member that has announced the feature.
+pub(super) const CALL: u8 = 2;
 const WATCH: u8 = 3;
-/// Releases up to 0.7.0 answer it with `UNKNOWN`.
 const HOLD: u8 = 4;
 
 const ACCEPTED: u8 = 0;
-/// The response to an unknown type of request, and the only refusal of an anonymous one.
+/// The response to an unknown type of request.
 const UNKNOWN: u8 = 1;
 /// The callee does not run in this process, or cannot accept a stream now.
 const NOT_HERE: u8 = 2;
 /// The callee's store does not list the caller.
 const UNLISTED: u8 = 3;
+
+const OUTDATED: &str = "the member runs a release before 0.8.0: upgrade it to 0.8.0 first";
 
 /// Maximum number of streams that wait to be accepted by one member.
 const BACKLOG: usize = 64;
@@ -68,61 +65,51 @@ impl Caller {
         let uses_key_pair = key.is_some() && self.credentials.public_key().is_some();
         let grant = grant.filter(|_| uses_key_pair).unwrap_or(Grant::Permanent);
 
-        let mut stream = self.credentials.dial(address, key).await?;
-        match self.request(&mut stream, NAMED, callee).await? {
-            ACCEPTED => Ok(grant.apply(Box::new(stream))),
-            UNKNOWN if !uses_key_pair => {
-                ask_for(callee, Box::new(self.credentials.dial(address, key).await?)).await
-            }
-            response => Err(describe_refusal(response)),
-        }
+        Ok(grant.apply(Box::new(self.request(CALL, address, callee, key).await?)))
     }
 
     /// Opens a stream that carries no calls, and closes with the session of `callee`.
     pub(super) async fn watch(&self, address: &str, callee: BootId) -> io::Result<SecureStream> {
         let key = self.roster.key_of(callee).map(|(key, _)| key);
-
-        let mut stream = self.credentials.dial(address, key).await?;
-        match self.request(&mut stream, WATCH, callee).await? {
-            ACCEPTED => Ok(stream),
-            response => Err(describe_refusal(response)),
-        }
+        self.request(WATCH, address, callee, key).await
     }
 
-    /// Opens a stream to a guardian. Fails with `Unsupported` if the release of `callee` cannot be one.
+    /// Opens a stream to a guardian.
     pub(super) async fn hold(&self, address: &str, callee: BootId) -> io::Result<Stream> {
         let key = self.roster.key_of(callee).map(|(key, _)| key);
-
-        let mut stream = self.credentials.dial(address, key).await?;
-        match self.request(&mut stream, HOLD, callee).await? {
-            ACCEPTED => Ok(Box::new(stream)),
-            UNKNOWN => Err(io::ErrorKind::Unsupported.into()),
-            response => Err(describe_refusal(response)),
-        }
+        Ok(Box::new(self.request(HOLD, address, callee, key).await?))
     }
 
     async fn request(
         &self,
-        stream: &mut SecureStream,
         request_type: u8,
+        address: &str,
         callee: BootId,
-    ) -> io::Result<u8> {
+        key: Option<PublicKey>,
+    ) -> io::Result<SecureStream> {
         let mut request = vec![request_type];
         request.extend(callee.bits().to_le_bytes());
         request.extend(self.boot.bits().to_le_bytes());
 
-        send(stream, &request).await?;
-        stream.read_u8().await
+        let mut stream = self.credentials.dial(address, key).await?;
+        send(&mut stream, &request).await?;
+        match stream.read_u8().await? {
+            ACCEPTED => Ok(stream),
+            response => Err(describe_refusal(response)),
+        }
     }
 }
 
 fn describe_refusal(response: u8) -> io::Error {
-    if response == UNLISTED {
-        let reason = "the member's store does not list the caller: if this persists, check that both \
-            use the same store, and not a copy";
-        return io::Error::new(io::ErrorKind::PermissionDenied, reason);
+    match response {
+        UNKNOWN => io::Error::new(io::ErrorKind::Unsupported, OUTDATED),
+        UNLISTED => io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "the member's store does not list the caller: if this persists, check that both \
+             use the same store, and not a copy",
+        ),
+        _ => io::Error::new(io::ErrorKind::NotFound, "the member is no longer at this address"),
     }
-    io::Error::new(io::ErrorKind::NotFound, "the member is no longer at this address")
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,29 +124,31 @@ pub(super) struct Request {
     stream: SecureStream,
     to: BootId,
     purpose: Purpose,
-    /// `None` in an anonymous request.
-    caller: Option<BootId>,
+    caller: BootId,
     /// The key that the caller has proved, if it has used a key pair.
     key: Option<PublicKey>,
 }
 
 impl Request {
     pub(super) async fn read(mut stream: SecureStream, key: Option<PublicKey>) -> io::Result<Self> {
+        static WARNINGS: Throttle = Throttle::new();
+
         let request_type = stream.read_u8().await?;
         let to = BootId::from_random(stream.read_u128_le().await?);
 
-        let caller = match request_type {
-            NAMED | WATCH | HOLD => Some(BootId::from_random(stream.read_u128_le().await?)),
-            // Any process can create a key pair, so its owner must be a listed member.
-            ANONYMOUS if key.is_none() => None,
-            _ => return Err(refuse(stream, UNKNOWN, "the request is invalid").await),
-        };
-
         let purpose = match request_type {
+            CALL => Purpose::Calls,
             WATCH => Purpose::Watch,
             HOLD => Purpose::Hold,
-            _ => Purpose::Calls,
+            _ => {
+                if request_type == ANONYMOUS && WARNINGS.allows() {
+                    tracing::warn!(target: LOG, "refused a caller that does not name itself: {OUTDATED}");
+                }
+                return Err(refuse(stream, UNKNOWN, "the request is invalid").await);
+            }
         };
+
+        let caller = BootId::from_random(stream.read_u128_le().await?);
         Ok(Self { stream, to, purpose, caller, key })
     }
 }
@@ -236,18 +225,13 @@ impl Callees {
     /// Passes the stream to the requested member, if that member admits the caller.
     pub(super) async fn deliver(&self, request: Request) -> io::Result<()> {
         let Request { mut stream, to, purpose, caller, key } = request;
-        let not_here = if caller.is_some() { NOT_HERE } else { UNKNOWN };
 
         let member = lock(&self.0).get(&(to, purpose)).filter(|it| it.is_open()).cloned();
         let Some(member) = member else {
-            return Err(refuse(stream, not_here, "the requested member is not here").await);
+            return Err(refuse(stream, NOT_HERE, "the requested member is not here").await);
         };
 
-        let grant = match caller {
-            Some(caller) => member.roster.admit(caller, key).await,
-            None => Some(Grant::Permanent),
-        };
-        let Some(grant) = grant else {
+        let Some(grant) = member.roster.admit(caller, key).await else {
             return Err(refuse(stream, UNLISTED, "the store does not list the caller").await);
         };
 
@@ -262,7 +246,7 @@ impl Callees {
         };
 
         let Ok(slot) = streams.try_reserve() else {
-            return Err(refuse(stream, not_here, "the requested member accepts no streams").await);
+            return Err(refuse(stream, NOT_HERE, "the requested member accepts no streams").await);
         };
         send(&mut stream, &[ACCEPTED]).await?;
 

@@ -33,7 +33,6 @@ impl Credentials {
         let trusts_only_store = config.trusts_store && config.keys.is_none();
         let shared = (!trusts_only_store).then(|| {
             SecurityContext::for_listener(cluster, config.keys.clone(), config.bind.ip())
-                .legacy_handshake(config.legacy_handshake)
                 .for_calls()
         });
         let key_pair = config.trusts_store.then(|| KeyPair::generate(cluster)).transpose()?;

@@ -88,14 +88,12 @@ pub const PORT: u16 = 7947;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct CallsConfig {
     bind: SocketAddr,
     /// Whether each join selects the IP address of `bind`.
     is_auto: bool,
     keys: Option<KeyRing>,
     trusts_store: bool,
-    legacy_handshake: bool,
     expels: bool,
     failover: Option<Duration>,
     advertise: Option<HostPort<PORT>>,
@@ -171,7 +169,6 @@ impl CallsConfig {
             is_auto: false,
             keys,
             trusts_store: false,
-            legacy_handshake: true,
             expels: true,
             failover: None,
             advertise: None,
@@ -185,14 +182,6 @@ impl CallsConfig {
     #[must_use]
     pub const fn trust_store(mut self) -> Self {
         self.trusts_store = true;
-        self
-    }
-
-    /// Sets whether to connect to 0.1.0 members, whose handshake has no forward secrecy. The default
-    /// is `true`. Newer members always use Noise with each other. Without a key, this has no effect.
-    #[must_use]
-    pub const fn legacy_handshake(mut self, is_allowed: bool) -> Self {
-        self.legacy_handshake = is_allowed;
         self
     }
 
@@ -223,8 +212,7 @@ impl CallsConfig {
         Ok(self)
     }
 
-    /// Returns the value for `Capabilities::failover`. Reserved for Pogo's own backends.
-    #[doc(hidden)]
+    /// Returns the value for `Capabilities::failover`, for a backend whose lease period is `ttl`.
     pub fn effective_failover(&self, ttl: Duration) -> Option<Duration> {
         self.failover.filter(|failover| *failover < ttl)
     }
@@ -439,14 +427,4 @@ impl CallEndpoint {
             CallPresence::over(session.presence, &session.me, self, watch, hold).await?;
         Ok(session)
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `attach`")]
-    pub async fn lead_to(self, session: Session) -> Result<Session, MembershipError> {
-        self.attach(session).await
-    }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CallEndpoint`")]
-pub type Way = CallEndpoint;

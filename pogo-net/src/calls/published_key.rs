@@ -1,8 +1,6 @@
 //! Carries a member's public key in its registration, so that both reach other members together.
 //!
-//! The key is a suffix of the application version, which releases up to 0.6.0 only display. Those
-//! releases dial the whole address record, report other owned records as garbage, and include labels
-//! and kinds in the digests of their views.
+//! The key is a suffix of the application version. Labels and kinds cannot carry it, because they are part of the digests of views.
 
 use std::sync::Arc;
 

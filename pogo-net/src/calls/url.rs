@@ -5,16 +5,16 @@ use std::{net::SocketAddr, time::Duration};
 use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
 
 use super::{CallsConfig, FAILOVER, FAILOVER_NEEDS_EXPULSION, PORT};
-use crate::parameter::Parameter;
+use crate::parameter::{Parameter, skip_handshake_choice};
 
 /// The raw URL parameters `calls`, `psk` (or `calls_key`), `advertise` (or `calls_advertise`),
-/// `calls_legacy_handshake`, `calls_trust`, `expel` and `failover`.
+/// `calls_trust`, `expel` and `failover`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallsUrl {
     calls: Option<String>,
     key: Result<Option<Parameter>, BackendError>,
     advertise: Result<Option<Parameter>, BackendError>,
-    legacy_handshake: Result<Option<bool>, BackendError>,
+    handshake: Result<(), BackendError>,
     trusts_store: Result<Option<bool>, BackendError>,
     expels: Result<Option<bool>, BackendError>,
     failover: Result<Option<Duration>, BackendError>,
@@ -27,7 +27,7 @@ impl CallsUrl {
             calls: url.take("calls"),
             key: Parameter::take(url, ["psk", "calls_key"]),
             advertise: Parameter::take(url, ["advertise", "calls_advertise"]),
-            legacy_handshake: url.choice("calls_legacy_handshake", &[("yes", true), ("no", false)]),
+            handshake: skip_handshake_choice(url, "calls_legacy_handshake"),
             trusts_store: url.choice("calls_trust", &[("store", true)]),
             expels: url.choice("expel", &[("yes", true), ("no", false)]),
             failover: url.failover(*FAILOVER.start()),
@@ -45,10 +45,7 @@ impl CallsUrl {
         let trusts_store = self.trusts_store?.is_some();
         let expels = self.expels?;
         let failover = self.failover?;
-        let legacy_handshake = self.legacy_handshake?;
-        if legacy_handshake.is_some() && key.is_none() {
-            return Err(setting(&"`calls_legacy_handshake` needs `calls_key` or `psk`"));
-        }
+        self.handshake?;
 
         let Some(calls) = self.calls else {
             let dependent = key.or(advertise).map(|it| it.name);
@@ -88,9 +85,8 @@ impl CallsUrl {
             None => CallsConfig::new(bind, None).map_err(|error| setting(&error))?,
         };
 
-        let legacy_handshake = legacy_handshake.unwrap_or(true);
         let config = config.expel(expels.unwrap_or(true));
-        Ok(Some(CallsConfig { is_auto, legacy_handshake, failover, advertise, ..config }))
+        Ok(Some(CallsConfig { is_auto, failover, advertise, ..config }))
     }
 }
 
@@ -137,7 +133,7 @@ mod tests {
         assert_eq!(read(&format!("calls=0.0.0.0&psk={path}&advertise=shop-1:80")), given);
         let wanted = CallsConfig::new("0.0.0.0:7947".parse().unwrap(), Some(key)).unwrap();
         let noise_only = read(&format!("calls=0.0.0.0&calls_key={path}&calls_legacy_handshake=no"));
-        assert_eq!(noise_only, Ok(Some(wanted.clone().legacy_handshake(false))));
+        assert_eq!(noise_only, Ok(Some(wanted.clone())));
         assert_eq!(given, Ok(Some(wanted.advertise("shop-1:80").unwrap())));
         let local = CallsConfig::new("127.0.0.1:0".parse().unwrap(), None).unwrap();
         assert_eq!(read("calls=localhost:0"), Ok(Some(local)));
@@ -193,7 +189,6 @@ mod tests {
             ("calls=auto&advertise=a b", "`advertise` is \"a b\""),
             ("calls_key=x", "`calls_key` needs `calls`"),
             ("calls_advertise=x", "`calls_advertise` needs `calls`"),
-            ("calls=127.0.0.1&calls_legacy_handshake=no", "needs `calls_key`"),
             ("calls_legacy_handshake=maybe", "expected one of: yes, no"),
             ("calls=", "`calls=10.0.0.5:7947`"),
             ("calls=shop-1", "must be an address of this machine"),

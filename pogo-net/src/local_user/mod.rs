@@ -13,18 +13,14 @@ mod tests;
 use std::{
     io,
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
-    sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    sync::Arc,
 };
 
-use pogo_core::{backend::Waiver, store::lock};
+use pogo_core::backend::Waiver;
 use tokio::net::TcpStream;
 
 use self::owner::{Owners, Protocol};
-use crate::LOG;
-
-/// The shortest time between two warnings about refused peers.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+use crate::{LOG, throttle::Throttle};
 
 /// The cause and the remedies of a refusal.
 pub(crate) const OTHER_USER: &str = "the peer runs as another user, and a member on loopback without a key admits only \
@@ -56,7 +52,7 @@ struct Enforced {
     owners: Owners,
     /// Some kernels reveal only the owners of TCP sockets.
     covers_udp: bool,
-    last_warning: Mutex<Option<Instant>>,
+    warnings: Throttle,
 }
 
 impl UserCheck {
@@ -112,7 +108,7 @@ impl Enforced {
         let udp_owner = owners.of_listener(Protocol::Udp, udp.local_addr()?);
         let covers_udp = udp_owner.inspect_err(|error| warn_of_gap("UDP and QUIC", error)).is_ok();
 
-        Ok(Self { user, owners, covers_udp, last_warning: Mutex::default() })
+        Ok(Self { user, owners, covers_udp, warnings: Throttle::new() })
     }
 
     fn check(
@@ -131,9 +127,7 @@ impl Enforced {
             return Ok(());
         }
 
-        let mut last_warning = lock(&self.last_warning);
-        if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            *last_warning = Some(Instant::now());
+        if self.warnings.allows() {
             tracing::warn!(target: LOG, %peer, peer_uid = peer_user, uid = self.user, "refused a peer: {OTHER_USER}");
         }
         Err(NotAdmitted::OtherUser)

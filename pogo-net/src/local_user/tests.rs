@@ -1,12 +1,12 @@
 use std::net::Ipv4Addr;
 
-use pogo_core::id::ClusterName;
+use pogo_core::{codec::Refusal, id::ClusterName};
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
 use crate::{
     stream::{Failed, SecurityContexts, accept_handshake, dial_handshake},
-    wire::{Refusal, Reject, SecurityContext},
+    wire::{Reject, SecurityContext},
 };
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -1,7 +1,6 @@
 //! Verification of TLS server certificates, including self-signed ones.
 
 #[cfg(feature = "tls-client")]
-#[doc(hidden)]
 pub mod client;
 
 use std::sync::Arc;

@@ -36,7 +36,6 @@ pub(super) const KEY_ID: usize = 4;
 #[derive(Debug, Clone)]
 pub struct SecurityContext {
     keys: Arc<Keys>,
-    allows_legacy: bool,
     users: UserCheck,
 }
 
@@ -58,7 +57,7 @@ type KeySets = Arc<[Arc<KeySet>]>;
 pub(super) struct KeySet {
     pub(super) id: KeyId,
     pub(super) datagrams: CipherContext,
-    /// Authenticates hellos, and derives the keys of legacy streams.
+    /// Authenticates hellos, and derives the checksums of plaintext streams.
     pub(super) streams: CipherContext,
     /// The pre-shared key of the Noise handshake. `None` in plaintext mode.
     pub(super) noise_psk: Option<Key>,
@@ -92,7 +91,7 @@ impl SecurityContext {
     pub fn with_keys(cluster: &ClusterName, ring: Option<KeyRing>) -> Self {
         let keys =
             Keys { cluster: cluster.clone(), ring, is_for_calls: false, derived: Mutex::default() };
-        Self { keys: Arc::new(keys), allows_legacy: true, users: UserCheck::default() }
+        Self { keys: Arc::new(keys), users: UserCheck::default() }
     }
 
     /// Creates the context of a member that listens on `ip`. On loopback without a key, it refuses the peers of other users.
@@ -112,29 +111,18 @@ impl SecurityContext {
         &self.users
     }
 
-    /// Sets whether peers without Noise are accepted. Plaintext mode ignores this setting.
-    #[must_use]
-    pub fn legacy_handshake(mut self, is_allowed: bool) -> Self {
-        self.allows_legacy = is_allowed || !self.is_keyed();
-        self
-    }
-
     /// Derives the context for call connections. Its stream keys are independent of gossip's.
     #[must_use]
     pub fn for_calls(&self) -> Self {
         let cluster = self.keys.cluster.clone();
         let ring = self.keys.ring.clone();
         let keys = Keys { cluster, ring, is_for_calls: true, derived: Mutex::default() };
-        Self { keys: Arc::new(keys), allows_legacy: self.allows_legacy, users: self.users.clone() }
+        Self { keys: Arc::new(keys), users: self.users.clone() }
     }
 
     /// Returns whether this context is for call connections.
     pub(super) fn is_for_calls(&self) -> bool {
         self.keys.is_for_calls
-    }
-
-    pub(super) const fn allows_legacy(&self) -> bool {
-        self.allows_legacy
     }
 
     pub(super) fn cluster(&self) -> &ClusterName {

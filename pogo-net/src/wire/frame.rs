@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    MAX_MESSAGE, Nonce, Refusal, SecurityContext, codec,
-    crypto::{CipherContext, KeyId, TAG},
+    MAX_MESSAGE, Nonce, Refusal, codec,
+    crypto::{CipherContext, TAG},
     noise,
 };
 
@@ -25,20 +25,17 @@ pub struct Opener {
 
 enum Cipher<N> {
     Noise(N),
-    Legacy(LegacyCipher),
+    Plain(PlainCipher),
 }
 
-/// One direction of a stream after the legacy handshake.
-pub(super) struct LegacyCipher {
+/// One direction of a stream in plaintext mode. Each frame ends with a checksum.
+pub(super) struct PlainCipher {
     pub(super) cipher: CipherContext,
     /// The number of the next frame.
     pub(super) count: u64,
-    /// The key of the handshake. The stream ends if it is removed from `security`.
-    pub(super) key: KeyId,
-    pub(super) security: SecurityContext,
 }
 
-impl LegacyCipher {
+impl PlainCipher {
     fn seal(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
         let framed = out.get_mut(start..).and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>());
         let (header, message) = framed.ok_or(Refusal::Truncated)?;
@@ -50,9 +47,6 @@ impl LegacyCipher {
     }
 
     fn open<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
-        if self.security.generation() > 0 {
-            self.security.find(self.key)?;
-        }
         let (message, tag) = frame.split_last_chunk_mut::<TAG>().ok_or(Refusal::Truncated)?;
         self.cipher.open(&frame_nonce(self.count), message, tag)?;
         self.count += 1;
@@ -65,11 +59,11 @@ impl Sealer {
         Self(Cipher::Noise(cipher))
     }
 
-    pub(super) const fn legacy(cipher: LegacyCipher) -> Self {
-        Self(Cipher::Legacy(cipher))
+    pub(super) const fn plain(cipher: PlainCipher) -> Self {
+        Self(Cipher::Plain(cipher))
     }
 
-    /// Appends the empty frame by which the dialler proves that it has the key.
+    /// Appends the empty frame with which the dialler completes a plaintext handshake.
     ///
     /// # Errors
     /// Never fails in practice, because the frame is empty.
@@ -118,7 +112,7 @@ impl Sealer {
         }
         match &mut self.0 {
             Cipher::Noise(cipher) => cipher.seal(out, start),
-            Cipher::Legacy(cipher) => cipher.seal(out, start),
+            Cipher::Plain(cipher) => cipher.seal(out, start),
         }
     }
 }
@@ -129,13 +123,13 @@ impl Opener {
     }
 
     /// Creates the dialler's opener. The acceptor was authenticated by its handshake response.
-    pub(super) const fn authenticated(cipher: LegacyCipher) -> Self {
-        Self { cipher: Cipher::Legacy(cipher), max_length: MAX_MESSAGE + TAG }
+    pub(super) const fn authenticated(cipher: PlainCipher) -> Self {
+        Self { cipher: Cipher::Plain(cipher), max_length: MAX_MESSAGE + TAG }
     }
 
     /// Creates the acceptor's opener, which first expects the dialler's authentication frame.
-    pub(super) const fn unauthenticated(cipher: LegacyCipher) -> Self {
-        Self { cipher: Cipher::Legacy(cipher), max_length: TAG }
+    pub(super) const fn unauthenticated(cipher: PlainCipher) -> Self {
+        Self { cipher: Cipher::Plain(cipher), max_length: TAG }
     }
 
     /// Returns the body length encoded in `header`.
@@ -184,7 +178,7 @@ impl Opener {
     fn unseal<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
         match &mut self.cipher {
             Cipher::Noise(cipher) => cipher.open(frame),
-            Cipher::Legacy(cipher) => cipher.open(frame),
+            Cipher::Plain(cipher) => cipher.open(frame),
         }
     }
 }

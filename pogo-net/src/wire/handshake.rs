@@ -1,21 +1,21 @@
-//! The hello that starts every stream, and the legacy handshake.
+//! The hello that starts every stream, and the handshake of plaintext mode.
 //!
-//! The legacy handshake derives the stream keys from the pre-shared key and two salts, so it has no
-//! forward secrecy. It serves 0.1.0 peers and plaintext mode; all other streams continue with
-//! [Noise](super::noise). Rejection reasons are sent in plaintext, so that the dialler can report
-//! them to the operator.
+//! With a key, a stream continues with [Noise](super::noise). In plaintext mode, both sides derive
+//! the seeds of their checksums from two salts. Rejection reasons are sent in plaintext, so that the
+//! dialler can report them to the operator.
 
 use std::sync::Arc;
 
 use super::{
     Nonce, Opener, Refusal, Sealer, SecurityContext, VERSION,
     crypto::{CipherContext, KEY_ID, KeyId, KeySet, NONCE, TAG, Tag},
-    frame::LegacyCipher,
+    frame::PlainCipher,
+    noise,
 };
 use crate::local_user::OTHER_USER;
 
 const MAGIC: &[u8; 4] = b"pogo";
-/// Magic bytes of a call connection. Peers without call support reject it as an unknown protocol.
+/// Magic bytes of a call connection.
 const CALLS_MAGIC: &[u8; 4] = b"pogc";
 
 /// Size of the version-independent prefix of a hello or response: magic, version and one more byte.
@@ -26,16 +26,24 @@ pub const HELLO_BYTES: usize = MAGIC.len() + 1 + KEY_ID + NONCE + TAG;
 pub const ANSWER_BYTES: usize = HEAD_BYTES + NONCE + TAG;
 
 const WELCOME: u8 = 0;
-/// The response to a legacy hello if Noise is required. A 0.1.0 peer reports a newer version.
+/// The response to a hello that has a key, but does not offer Noise. Its sender reports a newer protocol version.
 const UPGRADE_REQUIRED: [u8; HEAD_BYTES] = *b"pogo\x02\x01";
 
 /// The reason an outbound connection was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Reject {
-    /// The remote peer uses another protocol version, or this version without the required Noise
-    /// handshake.
-    #[error("{}", describe_version(*.0))]
+    /// The remote peer uses another protocol version.
+    #[error(
+        "the remote peer uses protocol version {0}, but this member uses {VERSION}: run the same \
+         version of pogo on both"
+    )]
     Version(u8),
+    /// The remote peer has the key, but does not support Noise.
+    #[error(
+        "the remote peer runs a release whose handshake has no forward secrecy: upgrade it to 0.8.0 \
+         before any member runs a later release"
+    )]
+    Outdated,
     /// The remote peer uses a different key.
     #[error("the remote peer uses another key: give every member the same `key` file")]
     Key,
@@ -65,7 +73,7 @@ impl Reject {
     /// Returns the status code on the wire.
     const fn code(self) -> u8 {
         match self {
-            Self::Version(_) => 1,
+            Self::Version(_) | Self::Outdated => 1,
             Self::Key => 2,
             Self::KeyUnwanted => 3,
             Self::KeyMissing => 4,
@@ -88,7 +96,6 @@ pub type Refused = (Refusal, Option<[u8; HEAD_BYTES]>);
 /// The dialler's state while it waits for the handshake response.
 #[derive(Debug)]
 pub struct Dialling {
-    security: SecurityContext,
     pub(super) keys: Arc<KeySet>,
     salt: Nonce,
 }
@@ -112,28 +119,29 @@ impl SecurityContext {
     /// Never fails in practice, because the encrypted message is empty.
     pub fn dial(&self, salt: Nonce) -> Result<([u8; HELLO_BYTES], Dialling), Refusal> {
         let keys = self.current()?;
+        let salt = noise::offer(self, salt);
         let tag = keys.streams.seal(&salt, &mut [])?;
         let mut hello = [0; HELLO_BYTES];
         let magic = if self.is_for_calls() { CALLS_MAGIC } else { MAGIC };
         put(&mut hello, &[magic, &[VERSION], &keys.id, &salt, &tag]);
-        Ok((hello, Dialling { security: self.clone(), keys, salt }))
+        Ok((hello, Dialling { keys, salt }))
     }
 
-    /// Verifies a hello and builds the legacy response. `salt` must be random.
+    /// Verifies a hello that does not offer Noise, and builds the response of plaintext mode. `salt` must be random.
     ///
     /// # Errors
     /// Returns the reason for rejecting the hello, and the response to send, if any.
     pub fn accept(&self, hello: &[u8; HELLO_BYTES], salt: &Nonce) -> Result<Welcome, Refused> {
         let (keys, dialler) = self.verify(hello)?;
-        if !self.allows_legacy() {
+        if self.is_keyed() {
             return Err((Refusal::Version(VERSION), Some(UPGRADE_REQUIRED)));
         }
         let joint = keys.streams.derive(&dialler);
         let tag = joint.seal(salt, &mut []).map_err(|refusal| (refusal, None))?;
         let mut answer = [0; ANSWER_BYTES];
         put(&mut answer, &[MAGIC, &[VERSION, WELCOME], salt, &tag]);
-        let [forth, back] = self.directions(keys.id, &joint, salt);
-        Ok(Welcome { answer, sealer: Sealer::legacy(back), opener: Opener::unauthenticated(forth) })
+        let [forth, back] = directions(&joint, salt);
+        Ok(Welcome { answer, sealer: Sealer::plain(back), opener: Opener::unauthenticated(forth) })
     }
 
     /// Verifies a hello. Returns the ciphers of its key, and its salt.
@@ -156,17 +164,13 @@ impl SecurityContext {
         opened.map_err(|refusal| (refusal, Some(Reject::Cluster.answer())))?;
         Ok((keys, dialler))
     }
+}
 
-    /// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
-    fn directions(&self, key: KeyId, joint: &CipherContext, acceptor: &Nonce) -> [LegacyCipher; 2] {
-        let stream = joint.derive(acceptor);
-        [b"pogo dialler to acceptor", b"pogo acceptor to dialler"].map(|label| LegacyCipher {
-            cipher: stream.derive(label),
-            count: 0,
-            key,
-            security: self.clone(),
-        })
-    }
+/// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
+fn directions(joint: &CipherContext, acceptor: &Nonce) -> [PlainCipher; 2] {
+    let stream = joint.derive(acceptor);
+    [b"pogo dialler to acceptor", b"pogo acceptor to dialler"]
+        .map(|label| PlainCipher { cipher: stream.derive(label), count: 0 })
 }
 
 /// Returns whether a hello with this prefix requests a call connection.
@@ -206,11 +210,11 @@ pub fn check_answer_head(head: [u8; HEAD_BYTES]) -> Result<(), Reject> {
 }
 
 impl Dialling {
-    /// Verifies the response and returns the stream's ciphers. The first frame sent must come from
+    /// Verifies a response that does not select Noise, and returns the stream's ciphers. The first frame sent must come from
     /// [`Sealer::prove`].
     ///
     /// # Errors
-    /// Returns a [`Reject`] if the response is a rejection or fails authentication.
+    /// Returns a [`Reject`] if the response is a rejection or fails authentication, or if this side has a key.
     pub fn welcomed(self, answer: &[u8; ANSWER_BYTES]) -> Result<(Sealer, Opener), Reject> {
         let (head, rest) = answer.split_first_chunk().ok_or(Reject::Foreign)?;
         check_answer_head(*head)?;
@@ -218,23 +222,12 @@ impl Dialling {
         let tag = rest.first_chunk::<TAG>().ok_or(Reject::Foreign)?;
         let joint = self.keys.streams.derive(&self.salt);
         joint.open(salt, &mut [], tag).map_err(|_refusal| Reject::Foreign)?;
-        if !self.security.allows_legacy() {
-            return Err(Reject::Version(VERSION));
+        if self.keys.noise_psk.is_some() {
+            return Err(Reject::Outdated);
         }
-        let [forth, back] = self.security.directions(self.keys.id, &joint, salt);
-        Ok((Sealer::legacy(forth), Opener::authenticated(back)))
+        let [forth, back] = directions(&joint, salt);
+        Ok((Sealer::plain(forth), Opener::authenticated(back)))
     }
-}
-
-fn describe_version(version: u8) -> String {
-    if version == VERSION {
-        return "the remote peer supports only the legacy handshake, which this member's URL turns \
-                off: upgrade that peer".to_owned();
-    }
-    format!(
-        "the remote peer uses protocol version {version}, but this member uses {VERSION}: run the \
-         same version of pogo on both"
-    )
 }
 
 fn version_of(head: [u8; HEAD_BYTES]) -> Option<u8> {

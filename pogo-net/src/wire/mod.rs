@@ -12,9 +12,10 @@
 //!
 //! A [`SecurityContext`] holds the cluster name and pre-shared keys. Datagrams are encrypted with
 //! XChaCha20-Poly1305 and random nonces. Streams use Noise, which replaces the response and frame
-//! body above, unless the peer supports only the legacy handshake. In both cases each direction has
-//! its own key and a counter as the nonce. Altered, replayed, dropped, reordered or spliced frames
-//! therefore fail authentication. Without a key, the tag is a checksum that detects accidents but
+//! body above. Each direction has its own key and a counter as the nonce. Altered, replayed, dropped,
+//! reordered or spliced frames therefore fail authentication.
+//!
+//! Without a key, the tag is a checksum that detects accidents but
 //! provides no security.
 //!
 //! This module performs no network I/O. Callers supply the nonces, salts and message types.
@@ -25,8 +26,7 @@ mod frame;
 mod handshake;
 pub(crate) mod noise;
 
-use pogo_core::codec;
-pub use pogo_core::codec::{MAX_MESSAGE, Refusal};
+use pogo_core::codec::{self, MAX_MESSAGE, Refusal};
 
 pub use self::{
     crypto::{Nonce, SecurityContext},
@@ -43,7 +43,3 @@ pub const VERSION: u8 = 1;
 
 /// Maximum datagram size, including header and tag. It fits within common MTUs.
 pub const MAX_DATAGRAM: usize = 1400;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SecurityContext`")]
-pub type Realm = SecurityContext;

@@ -105,7 +105,6 @@ impl<A: Address> Engine<A> {
     pub(super) fn resend_pending(&mut self, peer: PeerId) {
         let Some(link) = self.links.subscribed(peer) else { return };
         self.voters.needs_review = true;
-        self.repeat_role_changes(peer);
 
         for (batch, records) in self.writes.unacknowledged_by(peer) {
             self.send_paced(vec![link], Purpose::Write(batch), records);

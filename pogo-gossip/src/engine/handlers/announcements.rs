@@ -141,9 +141,8 @@ impl<A: Address> Engine<A> {
             }
             Some(MemberRecord::Here(info)) if info.id.boot == boot => {
                 self.view.add_hosted(peer, scope, info.clone());
-                let standing = value.and_then(MemberRecord::decode_trailer);
-                let enforces_seals = value.is_some_and(MemberRecord::enforces_seals);
-                self.announce_member(scope, Announced { peer, info, standing, enforces_seals });
+                let standing = value.and_then(MemberRecord::decode_trailer).unwrap_or_default();
+                self.announce_member(scope, Announced { peer, info, standing });
             }
             Some(MemberRecord::Here(_)) => tracing::debug!(
                 target: LOG,
@@ -190,8 +189,7 @@ impl<A: Address> Engine<A> {
         let is_only_standing =
             known.is_some_and(|known| known.info == info && known.standing != announced.standing);
         self.voters.needs_review = true;
-        self.voters.needs_probes |=
-            announced.standing.is_some_and(|standing| standing.candidacy.is_some());
+        self.voters.needs_probes |= announced.standing.candidacy.is_some();
 
         self.view.insert(scope, announced);
         if !is_only_standing {

@@ -40,7 +40,6 @@ impl<A: Address> Engine<A> {
             step: Step::Sync,
             missing,
             holders: BTreeSet::new(),
-            has_older_peer: false,
             copy: None,
         });
         self.begin_step(number);
@@ -72,11 +71,11 @@ impl<A: Address> Engine<A> {
             return;
         }
 
-        match (request.step, is_success) {
-            (Step::Sync, true) => drop(dump.holders.insert(peer)),
-            (Step::Sync, false) => dump.has_older_peer = true,
-            (Step::Hold | Step::Release, true) => {}
-            (Step::Hold | Step::Release, false) => return self.fail_dump(request.dump),
+        if !is_success {
+            return self.fail_dump(request.dump);
+        }
+        if request.step == Step::Sync {
+            dump.holders.insert(peer);
         }
         self.advance_dump(request.dump);
     }

@@ -64,6 +64,7 @@ impl<A: Address> Engine<A> {
     ) {
         let key = OwnedKey { scope: scope.clone(), boot: info.id.boot, key: None };
         let standing = self.apply_standing(id, &mut info).unwrap_or_default();
+        // 0.8.0 enforces no seal while a member lacks this flag.
         let enforces_seals = true;
 
         match postcard::to_allocvec(&(MemberRecord::Here(info), standing, enforces_seals)) {
@@ -77,13 +78,6 @@ impl<A: Address> Engine<A> {
                 "failed to encode a membership record"
             ),
         }
-    }
-
-    /// Makes peers remove a local member until its next membership record. Its other records stay.
-    pub(super) fn publish_interruption(&mut self, scope: &Scope, boot: BootId) {
-        let key = OwnedKey { scope: scope.clone(), boot, key: None };
-        let value = postcard::to_allocvec(&MemberRecord::Failed).ok().map(Bytes::from);
-        self.publish(vec![(key, value)], Waiter::Nobody);
     }
 
     /// Withdraws the membership record of a failed join. Keeps the record if another session with

@@ -83,7 +83,11 @@ impl<A: Address> Engine<A> {
             }
             Message::Answered(id) => {
                 if let Some((request, is_success)) = Request::parse(id) {
-                    self.on_copy_response(link, request, is_success);
+                    if is_success {
+                        self.voters.on_reply(Reply::RecordsSent, |transfer| {
+                            transfer.dump == Some(request.dump)
+                        });
+                    }
                     return self.on_dump_response(peer, request, is_success);
                 }
                 self.reads.on_response(id, peer, &self.view, &self.shared, &mut self.env);

@@ -15,7 +15,6 @@ use crate::{
         links::{Purpose, parts},
         timers::Timer,
         topology::Topology,
-        voters::Reply,
         writes::is_outranked,
     },
     message::{END_OF_ROUND, Message},
@@ -159,12 +158,6 @@ impl<A: Address> Engine<A> {
         if !self.bootstrap.is_done() && matches!(message, SyncMessage::Root { .. }) {
             // Otherwise every peer would also send the records that bootstrap is downloading.
             return self.links.defer_root(link, message);
-        }
-
-        if matches!(message, SyncMessage::Page { more: false, .. }) {
-            self.voters.on_reply(Reply::RecordsSent, |transfer| {
-                transfer.link == link && transfer.dump.is_some()
-            });
         }
 
         let is_listing = matches!(message, SyncMessage::Leaves { .. });

@@ -3,7 +3,7 @@
 //! A peer sends its lists right after its `Hello`, and again before any record that it has received after a new list. The
 //! first message after a `Hello` therefore decides whether to accept its sender, and a later list can revoke that.
 
-use pogo_core::{invisible::Escaped, mutant::is_mutated};
+use pogo_core::mutant::is_mutated;
 
 use crate::{
     LOG,
@@ -66,25 +66,8 @@ impl<A: Address> Engine<A> {
         false
     }
 
-    /// Warns when a member of an earlier release begins to suspend the protection.
-    pub(super) fn report_unenforced_seal(&mut self) {
-        let member = self.view.member_ignoring_seals().filter(|_| self.shared.has_seal());
-        if self.screening.set_unenforced(member.is_some())
-            && let Some(member) = member
-        {
-            tracing::warn!(
-                target: LOG,
-                member = %Escaped(member),
-                "a machine from before the restore can undo it until the named member is upgraded"
-            );
-        }
-    }
-
-    /// A member of 0.6.0 adopts an older list in any case. Refusing that list would split the cluster.
     fn enforces_seal(&self) -> bool {
-        self.shared.has_seal()
-            && self.view.member_ignoring_seals().is_none()
-            && !is_mutated("seal is ignored")
+        self.shared.has_seal() && !is_mutated("seal is ignored")
     }
 
     /// A new link stays open until its keepalive fails, because the peer would otherwise reconnect at once.

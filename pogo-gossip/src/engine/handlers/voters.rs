@@ -17,11 +17,11 @@ use crate::{
         timers::Timer,
         topology::Topology,
         view::Announced,
-        voters::{Copying, Defect, Reply, Seeker, Settings, Standing, Transfer, health, survey},
+        voters::{Copying, Defect, Seeker, Settings, Standing, Transfer, health, survey},
         writes::Waiter,
     },
     message::Message,
-    peer::{Address, PeerId},
+    peer::Address,
     shared_records::SyncMessage,
     voter_list::{Applicant, Candidacy, Claim, Cluster, DiskId, Source, Step},
 };
@@ -64,7 +64,6 @@ impl<A: Address> Engine<A> {
 
     pub(in crate::engine) fn on_voters_due(&mut self) {
         self.voters.needs_review = true;
-        self.report_unenforced_seal();
         if self.voters.settings.is_some() {
             self.check_own_clock();
         }
@@ -112,7 +111,7 @@ impl<A: Address> Engine<A> {
             if let Some(me) = me.filter(|me| cluster.applicants.contains(me)) {
                 self.take_step(id, &scope, &cluster, &me);
             }
-            self.publish_standing(id, &scope, false);
+            self.publish_standing(id, &scope);
         }
 
         if let Some(event) = self.quorum_event(id) {
@@ -122,7 +121,7 @@ impl<A: Address> Engine<A> {
 
     fn configured_quorum(&self, scope: &Scope) -> Option<NonZeroU32> {
         let of_others =
-            || self.view.members(scope).find_map(|member| Some(member.standing?.candidacy?.size));
+            || self.view.members(scope).find_map(|member| Some(member.standing.candidacy?.size));
         self.voters.settings.map(|settings| settings.size).or_else(of_others)
     }
 
@@ -226,16 +225,6 @@ impl<A: Address> Engine<A> {
         Some(Transfer { link, write: Some(batch), dump: Some(dump) })
     }
 
-    pub(super) fn on_copy_response(&mut self, link: LinkId, request: Request, is_success: bool) {
-        let reply = if is_success { Reply::RecordsSent } else { Reply::Refused };
-        let is_awaited =
-            self.voters.on_reply(reply, |transfer| transfer.dump == Some(request.dump));
-        if is_awaited && !is_success {
-            // A source of 0.5.0 or earlier can only send all its records.
-            self.links.send(link, Message::Sync(SyncMessage::Pull(None)), &mut self.env);
-        }
-    }
-
     /// Gives the member of a session the role that follows from the list, and returns its standing.
     pub(super) fn apply_standing(&self, id: SessionId, info: &mut MemberInfo) -> Option<Standing> {
         let Settings { size, disk } = self.voters.settings?;
@@ -262,43 +251,16 @@ impl<A: Address> Engine<A> {
         Some(Standing { candidacy, defect, may_have_lost_writes: seeker.may_have_lost_writes })
     }
 
-    /// Publishes the role and the standing of a live member if they have changed, or if `repeats_role` is set.
-    fn publish_standing(&mut self, id: SessionId, scope: &Scope, repeats_role: bool) {
+    /// Publishes the role and the standing of a live member if they have changed.
+    fn publish_standing(&mut self, id: SessionId, scope: &Scope) {
         let published =
             self.sessions.live(id).and_then(|session| self.view.member(scope, session.boot()));
         let Some(published) = published else { return };
         let mut info = published.info.clone();
         let Some(standing) = self.apply_standing(id, &mut info) else { return };
 
-        if repeats_role || info != published.info {
-            // Release 0.5.0 reads the role only of a member that is new to it.
-            if self.view.members(scope).any(|member| member.standing.is_none()) {
-                self.publish_interruption(scope, info.id.boot);
-            }
-            if let Some(seeker) = self.voters.seekers.get_mut(&id) {
-                seeker.role_changed_at = self.owned.at(self.config.me);
-            }
-        } else if published.standing == Some(standing) {
-            return;
-        }
-
-        self.publish_member(id, scope, info, Vec::new(), Waiter::Nobody);
-    }
-
-    /// Repeats the changes of role that a peer of 0.5.0 has missed. It catches up in one delta, which hides the interruption.
-    pub(super) fn repeat_role_changes(&mut self, peer: PeerId) {
-        let acked = self.writes.acked_version(peer);
-        let seekers = self.voters.seekers.iter();
-        let missed = seekers.filter(|(_, seeker)| (1..seeker.role_changed_at).contains(&acked));
-        for id in missed.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let Some(scope) = self.sessions.get(id).map(|session| session.scope().clone()) else {
-                continue;
-            };
-            let is_old_release =
-                |member: &Announced| member.peer == peer && member.standing.is_none();
-            if self.view.members(&scope).any(is_old_release) {
-                self.publish_standing(id, &scope, true);
-            }
+        if info != published.info || standing != published.standing {
+            self.publish_member(id, scope, info, Vec::new(), Waiter::Nobody);
         }
     }
 

@@ -5,7 +5,7 @@
 //! and all other messages ignore the window. Anti-entropy and snapshots need no window, because
 //! each of their messages is a bounded response to a request.
 //!
-//! The peer returns credit by answering an empty read, which every released version does after it
+//! The peer returns credit by answering an empty read, which it does after it
 //! has processed the preceding messages.
 //!
 //! Overtaking is safe because records merge in any order. The end of a transfer (its last `Put`, or

@@ -118,12 +118,11 @@ fn dump_fails_without_enough_voters_that_can_hold() {
     net.pause(1, true);
     net.pause(2, true);
     let call = net.request(0, DUMP);
-    // An older release answers the request as an empty read.
-    let echo = Request { dump: 1, step: Step::Sync }.id(false);
+    let refusal = Request { dump: 1, step: Step::Sync }.id(false);
     for link in [1, 2].map(|other| net.ends_between(0, other)).concat() {
-        net.handle(0, Input::Received { link, message: Message::Answered(echo) });
+        net.handle(0, Input::Received { link, message: Message::Answered(refusal) });
     }
-    assert!(failure(&net.hosts[0].answers[&call].1).contains("must be upgraded"));
+    assert!(failure(&net.hosts[0].answers[&call].1).contains("too few voters"));
     net.kill(1);
     net.kill(2);
     net.run(Duration::from_secs(5));

@@ -13,7 +13,7 @@ use super::{
     voters::{engine, health},
 };
 use crate::{
-    engine::{DiskId, Input, SessionId, view::Announced},
+    engine::{DiskId, Input, SessionId},
     message::Signal,
     shared_records::ScopedKey,
 };
@@ -154,17 +154,4 @@ fn linked_peer_that_adopts_the_old_list_is_refused_and_stops_calling() {
         assert_eq!((net.sees(NEW).len(), net.sees(PEER).len()), (1, 1));
         assert_eq!(health(&net, NEW).usable, 1);
     }
-}
-
-#[test]
-fn seal_does_not_split_a_cluster_with_a_member_of_an_earlier_release() {
-    let mut net = sealed();
-    for host in [NEW, PEER] {
-        let view = &mut engine(&mut net, host).view;
-        let member = view.holder(&scope(), &"m2".parse().unwrap()).unwrap().clone();
-        view.insert(&scope(), Announced { enforces_seals: false, ..member });
-    }
-
-    heal(&mut net);
-    assert_eq!(net.sees(NEW).len(), 3);
 }

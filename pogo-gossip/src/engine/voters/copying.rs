@@ -28,8 +28,6 @@ impl Transfer {
 pub(in crate::engine) enum Reply {
     ListStored,
     RecordsSent,
-    /// The source runs 0.5.0 or earlier, and can only send all its records.
-    Refused,
 }
 
 /// The copies for one claim.
@@ -69,7 +67,6 @@ impl Copying {
         match reply {
             Reply::ListStored => transfer.write = None,
             Reply::RecordsSent => transfer.dump = None,
-            Reply::Refused => {}
         }
         self.flush = None;
         true

@@ -15,7 +15,7 @@ pub(super) use self::{
 use super::SessionId;
 use crate::voter_list::{Candidacy, DiskId};
 
-/// The trailer of a membership record. Releases up to 0.5.0 publish none, and ignore it.
+/// The trailer of a membership record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Standing {
     pub(super) candidacy: Option<Candidacy>,
@@ -49,8 +49,6 @@ pub(super) struct Seeker {
     pub(super) may_have_lost_writes: bool,
     /// The last value that the session has received.
     pub(super) health: Option<QuorumHealth>,
-    /// The version of this peer's owned records in which the member last changed its role.
-    pub(super) role_changed_at: u64,
 }
 
 /// Numbers the requests to make all records durable.
@@ -73,11 +71,9 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    /// Passes a reply to the transfer that `matches`. Returns whether there is one.
-    pub(super) fn on_reply(&mut self, reply: Reply, matches: impl Fn(&Transfer) -> bool) -> bool {
+    /// Passes a reply to the transfer that `matches`.
+    pub(super) fn on_reply(&mut self, reply: Reply, matches: impl Fn(&Transfer) -> bool) {
         let mut copies = self.seekers.values_mut().filter_map(|seeker| seeker.copying.as_mut());
-        let is_found = copies.any(|copying| copying.on_reply(reply, &matches));
-        self.needs_review |= is_found;
-        is_found
+        self.needs_review |= copies.any(|copying| copying.on_reply(reply, &matches));
     }
 }

@@ -72,7 +72,7 @@ pub(in crate::engine) fn health(
     let applicants = cluster.applicants.iter();
     for applicant in applicants.filter(|applicant| !cluster.forgotten.contains(&applicant.name)) {
         let Some(member) = view.holder(scope, &applicant.name) else { continue };
-        let standing = member.standing.unwrap_or_default();
+        let standing = member.standing;
         let votes = applicant.votes(list);
         let is_listed = health.unusable.remove(&applicant.name).is_some() || votes;
         let has_joined = member.info.status != MemberStatus::Joining;

@@ -52,7 +52,7 @@ async fn dialler_of_another_user_gets_no_link() {
 
 #[test]
 fn only_a_member_on_loopback_without_access_control_checks_users() {
-    let key = pogo_gossip::key::Key::generate().unwrap();
+    let key = pogo_core::backend::key::Key::generate().unwrap();
     let is_checked =
         |config| format!("{:?}", user_check(&config)) != format!("{:?}", UserCheck::default());
 

@@ -1,20 +1,17 @@
 //! Which callers a member admits, over real connections.
 
 use pogo_core::{
-    membership::{CALLS_ADDRESS, OwnedUpdate, Switchboard, ask_for},
+    membership::{CALLS_ADDRESS, OwnedUpdate, ask_for},
     record,
 };
-use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::{
     accept::MAX_PENDING_HANDSHAKES,
     calls::{
-        admission::{Caller, NAMED},
+        admission::{CALL, Caller},
         roster::FEED_LAG,
     },
-    stream::{SecureStream, SecurityContexts, accept_handshake, dial_handshake},
-    wire::SecurityContext,
 };
 
 const UNLISTED: &str = "the member's store does not list the caller";
@@ -73,11 +70,6 @@ async fn publish_address(presence: &dyn Presence, address: SocketAddr) {
         .publish(vec![OwnedUpdate { key: record::Key::new(CALLS_ADDRESS), value }])
         .await
         .unwrap();
-}
-
-/// Returns the security context that release 0.6.0 derives from `config`.
-fn released_security(config: &CallsConfig) -> SecurityContext {
-    SecurityContext::with_keys(&cluster(), config.keys.clone()).for_calls()
 }
 
 #[tokio::test]
@@ -154,15 +146,18 @@ async fn callee_needs_the_key_that_is_listed_for_its_boot_id() {
 }
 
 #[tokio::test]
-async fn caller_with_a_key_pair_cannot_be_anonymous() {
-    let (one, other) = pair(&MemoryBackend::isolated(), store_keys(), store_keys()).await;
-    let mut incoming = other.presence.incoming_streams().unwrap();
+async fn caller_cannot_be_anonymous_with_any_credential() {
+    for config in [config(None), config(Some(1)), store_keys()] {
+        let (one, other) = pair(&MemoryBackend::isolated(), config.clone(), config).await;
+        let mut incoming = other.presence.incoming_streams().unwrap();
 
-    let key = other.listener().credentials.public_key();
-    let stream = one.listener().credentials.dial(&other.address().to_string(), key).await.unwrap();
+        let address = other.address().to_string();
+        let key = other.listener().credentials.public_key();
+        let stream = one.listener().credentials.dial(&address, key).await.unwrap();
 
-    assert!(ask_for(other.me.boot, Box::new(stream)).await.is_err());
-    assert!(incoming.try_recv().is_err());
+        assert!(ask_for(other.me.boot, Box::new(stream)).await.is_err());
+        assert!(incoming.try_recv().is_err());
+    }
 }
 
 #[tokio::test]
@@ -203,7 +198,7 @@ async fn waiting_callers_are_limited_and_do_not_exclude_a_member() {
     let address = member.address().to_string();
     let unlisted_boot = [9; 16];
     let request =
-        [[NAMED].as_slice(), &member.me.boot.bits().to_le_bytes(), &unlisted_boot].concat();
+        [[CALL].as_slice(), &member.me.boot.bits().to_le_bytes(), &unlisted_boot].concat();
 
     let began = Instant::now();
     let mut waiting = Vec::new();
@@ -257,50 +252,6 @@ async fn streams_in_both_directions_end_a_lease_period_after_a_member_is_gone() 
         let error = timeout(WITHIN, stream.read_u8()).await.unwrap().unwrap_err();
         assert_eq!(error.to_string(), "the store no longer lists the other member");
         assert!(stream.write_u8(0).await.is_err());
-    }
-}
-
-#[tokio::test]
-async fn caller_of_an_earlier_release_dials_the_address_record_and_is_served() {
-    for config in [config(None), config(Some(1)), config(Some(1)).trust_store()] {
-        let member = Member::join(&MemoryBackend::isolated(), 1, Some(config.clone())).await;
-        let mut incoming = member.presence.incoming_streams().unwrap();
-
-        let records = member.presence.owned(&member.me, &[record::Key::new(CALLS_ADDRESS)]).await;
-        assert_eq!(records.unwrap(), [Some(member.address().to_string().into())]);
-
-        let tcp = TcpStream::connect(member.address()).await.unwrap();
-        let stream =
-            SecureStream::new(dial_handshake(tcp, &released_security(&config)).await.unwrap());
-        let outbound = ask_for(member.me.boot, Box::new(stream)).await.unwrap();
-
-        exchange(&mut (outbound, incoming.recv().await.unwrap()().unwrap())).await;
-    }
-}
-
-#[tokio::test]
-async fn callee_of_an_earlier_release_is_called_anonymously() {
-    for config in [config(None), config(Some(1)), config(Some(1)).trust_store()] {
-        let store = MemoryBackend::isolated();
-        let released = store.join(join_request(1)).await.unwrap();
-        let listener = TcpListener::bind(config.bind).await.unwrap();
-        publish_address(&*released.presence, listener.local_addr().unwrap()).await;
-
-        let security = released_security(&config);
-        let switchboard = Switchboard::default();
-        let mut incoming = switchboard.plug_in(released.me.boot);
-        let _listening = AbortOnDropHandle::new(tokio::spawn(async move {
-            while let Ok((tcp, _)) = listener.accept().await {
-                let contexts = SecurityContexts { links: None, calls: &security };
-                let (accepted, _) = accept_handshake(tcp, contexts).await.unwrap();
-                switchboard.connect(SecureStream::new(accepted), SecureStream::pass).await.unwrap();
-            }
-        }));
-
-        let caller = Member::join(&store, 2, Some(config)).await;
-        let outbound = caller.presence.open_stream(&released.me).await.unwrap();
-
-        exchange(&mut (outbound, incoming.recv().await.unwrap()().unwrap())).await;
     }
 }
 

@@ -32,7 +32,7 @@ impl Record {
         decode(CHALLENGE_RECORD.as_bytes(), value).unwrap_or_default()
     }
 
-    /// An empty record is removed, because a member of 0.6.0 that joins later would report it as garbage.
+    /// Returns the update that publishes this record, or removes it if it is empty.
     pub(super) fn to_update(&self) -> OwnedUpdate {
         let value = (*self != Self::default()).then(|| encode(self).into());
         OwnedUpdate { key: Key::new(CHALLENGE_RECORD), value }

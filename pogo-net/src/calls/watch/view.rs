@@ -23,24 +23,26 @@ const WATCHERS: usize = 2;
 /// A process that has lost a session is not expelled for this long.
 pub(super) const IMMUNITY: Duration = Duration::from_secs(60);
 
-/// The suffixes of the application version with which a member announces that it knows challenge records.
+/// The suffixes of the application version with which a member announces whether it is on the ring. 0.8.0 expels
+/// no member while one lacks both.
 const ON_RING: &str = " expel:yes";
 const OFF_RING: &str = " expel:no";
 
 pub(in crate::calls) type SharedView = watch::Sender<View>;
 
-/// Announces the feature in the same way as a [public key](crate::calls::published_key), and after it.
+/// Appends the announcement in the same way as a [public key](crate::calls::published_key), and after it.
 pub(in crate::calls) fn advertise(metadata: &mut MemberMetadata, is_on_ring: bool) {
     metadata.version.push_str(if is_on_ring { ON_RING } else { OFF_RING });
 }
 
 /// Removes the announcement, if there is one, and returns whether the member is on the ring.
-fn take_advertisement(metadata: &mut Arc<MemberMetadata>) -> Option<bool> {
-    let suffix = [ON_RING, OFF_RING].into_iter().find(|it| metadata.version.ends_with(it))?;
+fn take_advertisement(metadata: &mut Arc<MemberMetadata>) -> bool {
+    let suffix = [ON_RING, OFF_RING].into_iter().find(|suffix| metadata.version.ends_with(suffix));
+    let Some(suffix) = suffix else { return false };
 
     let length = metadata.version.len() - suffix.len();
     Arc::make_mut(metadata).version.truncate(length);
-    Some(suffix == ON_RING)
+    suffix == ON_RING
 }
 
 /// A session to watch.
@@ -70,8 +72,7 @@ pub(in crate::calls) struct View {
 #[derive(Debug)]
 struct Peer {
     id: MemberId,
-    /// `None` if the member's release does not know challenge records.
-    is_on_ring: Option<bool>,
+    is_on_ring: bool,
     address: Option<String>,
     /// Whether the member is active and not a client. Any other is busy, or about to leave.
     is_settled: bool,
@@ -164,7 +165,7 @@ impl View {
         let all = self.members.range(boot..).chain(self.members.range(..boot));
         all.map(|(_, peer)| peer).filter(move |peer| {
             let is_listening = peer.address.is_some() || peer.id.boot == me;
-            peer.id.boot != boot && peer.is_on_ring == Some(true) && is_listening
+            peer.id.boot != boot && peer.is_on_ring && is_listening
         })
     }
 
@@ -193,8 +194,6 @@ impl View {
             Some(Obstacle::StoreError)
         } else if self.uses_quorum {
             Some(Obstacle::QuorumChildren)
-        } else if self.members.values().any(|peer| peer.is_on_ring.is_none()) {
-            Some(Obstacle::OutdatedPeers)
         } else {
             (!self.lists(member)).then_some(Obstacle::Unreachable)
         }
@@ -213,8 +212,6 @@ impl View {
             Some("this member has recently had an error from the store")
         } else if self.uses_quorum {
             Some("the scope has children in quorum mode")
-        } else if self.members.values().any(|it| it.is_on_ring.is_none()) {
-            Some("a member runs Pogo 0.6.0 or earlier; upgrade all members for fast failover")
         } else if self.lost_at.get(&target.boot).is_some_and(|at| at.elapsed() < IMMUNITY) {
             Some("it has already lost a session in the last minute")
         } else {

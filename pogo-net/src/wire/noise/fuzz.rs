@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pogo_core::{backend::key::Key, id::ClusterName};
 
-use super::{Accepting, Encryptor, MESSAGE_BYTES, offer, respond, transport::Session};
+use super::{Accepting, Encryptor, MESSAGE_BYTES, respond, transport::Session};
 use crate::wire::{FRAME_HEADER, MAX_MESSAGE, Opener, SecurityContext};
 
 /// Uses `bytes` as a handshake message, as a forged frame, as a message, and as the plaintext of a frame from an
@@ -36,7 +36,7 @@ pub fn frames(bytes: &[u8]) {
 fn connect(forged: &[u8]) -> Option<(Encryptor, Opener)> {
     let key = Key::from_bytes([7; Key::BYTES]);
     let security = SecurityContext::new(&ClusterName::new("pogo").ok()?, Some(&key));
-    let (hello, dialling) = security.dial(offer(&security, [1; 24])).ok()?;
+    let (hello, dialling) = security.dial([1; 24]).ok()?;
     if let Some(message) = forged.first_chunk::<MESSAGE_BYTES>() {
         let response = respond(&security, &hello, &dialling, message);
         assert!(response.is_err(), "a forged handshake message was accepted");

@@ -6,9 +6,7 @@
 //! dialler  -> Noise message "e, ee"
 //! ```
 //!
-//! The hello has the legacy format, so a 0.1.0 acceptor continues with the legacy handshake on the
-//! same connection. The hello's tag covers the salt, so the offer cannot be removed without the
-//! key.
+//! The hello's tag covers the salt. An acceptor with a key rejects a hello without the offer.
 //!
 //! The acceptor is the Noise initiator, which saves a round trip. The hello is in the prologue, and
 //! the random part of its salt prevents a replay of the first Noise message.
@@ -45,7 +43,7 @@ type Hello = [u8; HELLO_BYTES];
 type Message = [u8; MESSAGE_BYTES];
 
 /// Marks a random salt as an offer. Plaintext mode has no key exchange, so its salt is unchanged.
-pub(crate) fn offer(security: &SecurityContext, mut salt: Nonce) -> Nonce {
+pub(super) fn offer(security: &SecurityContext, mut salt: Nonce) -> Nonce {
     if security.is_keyed() {
         put(&mut salt, &[OFFER]);
     }

@@ -10,7 +10,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    stream::{SecurityContexts, accept_handshake, dial_handshake},
+    stream::{Failed, SecurityContexts, accept_handshake, dial_handshake},
     wire::{FRAME_HEADER, MAX_MESSAGE, Reject, check_answer_head},
 };
 
@@ -38,7 +38,7 @@ impl Member {
     }
 
     fn hello(&self, salt: u8) -> (Hello, Dialling) {
-        self.security.dial(offer(&self.security, [salt; 24])).unwrap()
+        self.security.dial([salt; 24]).unwrap()
     }
 
     fn connect(&self, to: &Self) -> (Ciphers, Ciphers) {
@@ -161,12 +161,8 @@ fn removed_key_is_rejected_on_open_streams_too() {
     let member = Member::new(&[2, 1]);
     let stale = Member::new(&[1]);
     let ((mut sealer, _), (_, mut opener)) = stale.connect(&member);
-    let (hello, dialling) = stale.security.dial([1; 24]).unwrap();
-    let mut legacy = member.security.accept(&hello, &[2; 24]).unwrap();
-    let (mut legacy_sealer, _) = dialling.welcomed(&legacy.answer).unwrap();
     for expected in [Ok(()), Err(Refusal::Key)] {
         assert_eq!(send(&mut sealer, &mut opener, b""), expected);
-        assert_eq!(send(&mut legacy_sealer, &mut legacy.opener, b""), expected);
         assert_eq!(stale.send_datagram(&member).map(drop), expected);
         let accepted = Accepting::start(&member.security, &stale.hello(1).0);
         assert_eq!(accepted.map(drop).map_err(|(refusal, _)| refusal), expected);
@@ -175,34 +171,47 @@ fn removed_key_is_rejected_on_open_streams_too() {
 }
 
 #[tokio::test]
-async fn upgraded_members_use_noise_whatever_their_setting() {
-    let any = Member::new(&[1]).security;
-    let noise_only = any.clone().legacy_handshake(false);
-    for (dialler, acceptor) in [(&any, &noise_only), (&noise_only, &any)] {
-        let (here, there) = sockets().await;
-        let contexts = SecurityContexts { links: Some(acceptor), calls: acceptor };
-        let (ours, theirs) =
-            tokio::join!(dial_handshake(here, dialler), accept_handshake(there, contexts));
-        send(&mut ours.unwrap().sealer, &mut theirs.unwrap().0.opener, b"hello").unwrap();
-    }
+async fn handshake_over_tcp_yields_matching_ciphers() {
+    let security = &Member::new(&[1]).security;
+    let (here, there) = sockets().await;
+    let contexts = SecurityContexts { links: Some(security), calls: security };
+
+    let (ours, theirs) =
+        tokio::join!(dial_handshake(here, security), accept_handshake(there, contexts));
+    send(&mut ours.unwrap().sealer, &mut theirs.unwrap().0.opener, b"hello").unwrap();
 }
 
 #[tokio::test]
-async fn legacy_handshake_works_unless_it_is_turned_off() {
-    let released = Member::new(&[1]).security;
-    for is_allowed in [true, false] {
-        let upgraded = released.clone().legacy_handshake(is_allowed);
-        let (here, mut there) = sockets().await;
-        let (dialled, ()) = tokio::join!(dial_handshake(here, &upgraded), async {
-            let mut hello = [0; HELLO_BYTES];
-            there.read_exact(&mut hello).await.unwrap();
-            there.write_all(&released.accept(&hello, &[2; 24]).unwrap().answer).await.unwrap();
-        });
-        assert_eq!(dialled.is_ok(), is_allowed);
-        assert!(dialled.err().is_none_or(|it| it.to_string().contains("legacy handshake")));
+async fn dialler_with_the_key_is_rejected_unless_it_offers_noise() {
+    let security = &Member::new(&[1]).security;
+    let keys = security.current().unwrap();
+    let salt = [1; 24];
+    let tag = keys.streams.seal(&salt, &mut []).unwrap();
 
-        let accepted = upgraded.accept(&released.dial([1; 24]).unwrap().0, &[2; 24]);
-        let seen = accepted.map(drop).or_else(|(_, answer)| check_answer_head(answer.unwrap()));
-        assert_eq!(seen, if is_allowed { Ok(()) } else { Err(Reject::Version(2)) });
-    }
+    let (mut here, there) = sockets().await;
+    here.write_all(&[b"pogo\x01".as_slice(), &keys.id, &salt, &tag].concat()).await.unwrap();
+    let contexts = SecurityContexts { links: Some(security), calls: security };
+    let accepted = accept_handshake(there, contexts).await;
+    assert_eq!(accepted.unwrap_err(), Some(Refusal::Version(VERSION)));
+
+    let mut answer = [0; HEAD_BYTES];
+    here.read_exact(&mut answer).await.unwrap();
+    assert_eq!(check_answer_head(answer), Err(Reject::Version(2)));
+}
+
+#[tokio::test]
+async fn acceptor_with_the_key_is_rejected_unless_it_selects_noise() {
+    let security = &Member::new(&[1]).security;
+    let (here, mut there) = sockets().await;
+    let answer_without_noise = async {
+        let mut hello = [0; HELLO_BYTES];
+        there.read_exact(&mut hello).await.unwrap();
+        let (keys, dialler) = security.verify(&hello).unwrap();
+        let salt = [2; 24];
+        let tag = keys.streams.derive(&dialler).seal(&salt, &mut []).unwrap();
+        there.write_all(&[b"pogo\x01\0".as_slice(), &salt, &tag].concat()).await.unwrap();
+    };
+
+    let (dialled, ()) = tokio::join!(dial_handshake(here, security), answer_without_noise);
+    assert!(matches!(dialled, Err(Failed::Rejected(Reject::Outdated))), "{dialled:?}");
 }

@@ -34,7 +34,7 @@ use pogo_gossip::{
     },
     message::Message,
     peer::{Life, PeerId, Update},
-    shared::ScopedKey,
+    shared_records::ScopedKey,
     swim::{FULL_MESH, Packet},
     timing::Timing,
 };

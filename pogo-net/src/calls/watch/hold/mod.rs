@@ -35,7 +35,6 @@ use crate::calls::{LOG, admission::Caller, listener::Listener, roster::Roster};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Obstacle {
     NoPeer,
-    OutdatedPeers,
     Unreachable,
     StoreError,
     QuorumChildren,
@@ -49,7 +48,6 @@ impl Obstacle {
             Self::NoPeer => {
                 "it has no guardian: no other member is active, or none has `calls` without `expel=no`"
             }
-            Self::OutdatedPeers => "it has no guardian: upgrade all members",
             Self::Unreachable => {
                 "it has no guardian: check that it can reach its peers' call ports"
             }

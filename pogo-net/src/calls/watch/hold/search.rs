@@ -1,6 +1,4 @@
 //! Finds a guardian. A member tries its successors on the ring in turn, and then keeps its guardian for as long as it works.
-//!
-//! Members do not announce the feature, because 0.7.0 would display or report any announcement. It refuses the request instead.
 
 use std::{collections::BTreeSet, io, time::Duration};
 
@@ -21,15 +19,12 @@ pub(super) struct Search<D> {
     failover: Duration,
     /// The peers of this round, including the latest guardian.
     tried: BTreeSet<MemberId>,
-    /// The sessions that do not know the request.
-    outdated: BTreeSet<MemberId>,
     next_dial: Instant,
 }
 
 impl<D: Fn(Target) -> F, F: Future<Output = io::Result<Stream>>> Search<D> {
     pub(super) fn new(failover: Duration, dial: D) -> Self {
-        let (tried, outdated) = Default::default();
-        Self { dial, failover, tried, outdated, next_dial: Instant::now() }
+        Self { dial, failover, tried: BTreeSet::new(), next_dial: Instant::now() }
     }
 
     /// Returns a stream to a peer that has agreed to be the guardian. Reports each obstacle meanwhile.
@@ -42,12 +37,7 @@ impl<D: Fn(Target) -> F, F: Future<Output = io::Result<Stream>>> Search<D> {
             let peers = changes.borrow_and_update().guardians(context.me.boot);
 
             let Some(target) = self.next_target(peers) else {
-                let has_peers = !self.outdated.is_empty();
-                context.report(Some(if has_peers {
-                    Obstacle::OutdatedPeers
-                } else {
-                    Obstacle::NoPeer
-                }));
+                context.report(Some(Obstacle::NoPeer));
                 // The context has a sender, so this cannot fail.
                 _ = changes.changed().await;
                 continue;
@@ -69,14 +59,10 @@ impl<D: Fn(Target) -> F, F: Future<Output = io::Result<Stream>>> Search<D> {
     }
 
     fn next_target(&mut self, peers: Vec<Target>) -> Option<Target> {
-        let (outdated, capable): (Vec<_>, _) =
-            peers.into_iter().partition(|peer| self.outdated.contains(&peer.id));
-        self.outdated = outdated.into_iter().map(|peer| peer.id).collect();
-
-        if capable.iter().all(|peer| self.tried.contains(&peer.id)) {
+        if peers.iter().all(|peer| self.tried.contains(&peer.id)) {
             self.tried.clear();
         }
-        capable.into_iter().find(|peer| self.tried.insert(peer.id.clone()))
+        peers.into_iter().find(|peer| self.tried.insert(peer.id.clone()))
     }
 
     async fn ask(&mut self, context: &Context, target: &Target) -> Result<Stream, Obstacle> {
@@ -93,10 +79,6 @@ impl<D: Fn(Target) -> F, F: Future<Output = io::Result<Stream>>> Search<D> {
         match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok((None, stream)) => Ok(stream),
             Ok((Some(obstacle), _)) => Err(obstacle),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                self.outdated.insert(hello.guardian);
-                Err(Obstacle::OutdatedPeers)
-            }
             Err(error) => {
                 tracing::debug!(target: LOG, member = %target.id, %error, "cannot reach a possible guardian");
                 Err(Obstacle::Unreachable)

@@ -21,12 +21,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::Obstacle;
 
 /// The obstacles that a guardian reports. Any other answer but 0 means that it does not know the member's session.
-const ANSWERS: [(u8, Obstacle); 4] = [
-    (1, Obstacle::StoreError),
-    (2, Obstacle::QuorumChildren),
-    (3, Obstacle::OutdatedPeers),
-    (4, Obstacle::NoCounters),
-];
+const ANSWERS: [(u8, Obstacle); 3] =
+    [(1, Obstacle::StoreError), (2, Obstacle::QuorumChildren), (4, Obstacle::NoCounters)];
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Hello {

@@ -121,14 +121,10 @@ async fn quorum_child_that_appears_during_a_challenge_prevents_the_expulsion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_published_beside_an_older_release() {
+async fn member_outside_the_ring_does_not_prevent_an_expulsion() {
     let ring = Ring::new(2);
     lock(&ring.store).add(id(8), Some(false));
     lock(&ring.store).add(id(9), None);
 
-    assert!(!ring.expels(&[1]).await);
-    assert_eq!(lock(&ring.store).writes, 0);
-
-    lock(&ring.store).emit(&Event::MemberDown(id(9), DownReason::Left));
     assert!(ring.expels(&[1]).await);
 }

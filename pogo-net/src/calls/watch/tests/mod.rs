@@ -67,7 +67,7 @@ impl Store {
         }
     }
 
-    /// `is_on_ring` is `None` for a member of 0.6.0.
+    /// `is_on_ring` is `None` for a member whose backend uses `Calls::open`, and so announces nothing.
     fn add(&self, id: MemberId, is_on_ring: Option<bool>) {
         let mut metadata = MemberMetadata::default();
         if let Some(is_on_ring) = is_on_ring {

@@ -61,8 +61,6 @@ pub(super) struct Faults {
     /// The members whose firewall resets all connections with other members.
     pub(super) rejecting: BTreeSet<usize>,
     pub(super) frozen: BTreeSet<usize>,
-    /// The members that run 0.7.0.
-    pub(super) outdated: BTreeSet<usize>,
     /// The members whose connection to the store has no counters.
     pub(super) without_counters: BTreeSet<usize>,
     /// When members have reconnected to the store. Their feeds do not show it yet.
@@ -141,9 +139,6 @@ impl Network {
             move |faults: &Faults| [from, to].iter().any(|at| faults.rejecting.contains(at));
         if rejects(&self.faults.borrow()) {
             return Err(io::ErrorKind::ConnectionRefused.into());
-        }
-        if self.faults.borrow().outdated.contains(&to) {
-            return Err(io::ErrorKind::Unsupported.into());
         }
 
         let ((ours, near), (far, theirs)) = (duplex(4096), duplex(4096));

@@ -57,7 +57,6 @@ async fn lasting_obstacle_is_reported_and_leaves_only_the_lease() {
 
     for (mut cluster, obstacle) in [
         (with_quorum, Obstacle::QuorumChildren),
-        (Cluster::start(&[2, 0], |it| it.outdated = [1].into()).await, Obstacle::OutdatedPeers),
         (Cluster::start(&[2, 0], |it| it.rejecting = [1].into()).await, Obstacle::Unreachable),
         (
             Cluster::start(&[2, 0], |it| it.without_counters = [0].into()).await,
@@ -79,12 +78,14 @@ async fn lasting_obstacle_is_reported_and_leaves_only_the_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outdated_or_draining_peer_is_skipped() {
-    let mut cluster = Cluster::start(&[2, 0, 0, 0, 0], |faults| faults.outdated = [1].into()).await;
+async fn unreachable_or_draining_peer_is_skipped() {
+    let mut cluster =
+        Cluster::start(&[2, 0, 0, 0, 0], |faults| faults.rejecting = [1].into()).await;
     cluster.set_status(3, MemberStatus::Draining);
     cluster.leave(2);
     assert_undisturbed(&mut cluster).await;
-    assert_eq!(cluster.state().dials, 3);
+    // Each search begins with the unreachable peer. The first then finds member 2, and the second member 4.
+    assert_eq!(cluster.state().dials, 4);
 
     cluster.kill(0);
     assert_expels(&mut cluster, 4, 0, F).await;
