@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-fault-tests", &[&["pogo"], CORE]),
     ("pogo-mistakes", &[&["pogo"]]),
     ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, NET, CORE]),
-    ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, CORE]),
+    ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, NET, CORE]),
     ("pogo", &[&["pogo-http", "pogo-schedule", "pogo-entity", "pogo-macros"], BACKENDS, CORE]),
     ("pogo-http", &[&["pogo-schedule", "pogo-entity", "pogo-macros"], NET, CORE]),
     ("pogo-schedule", &[CORE]),

@@ -12,6 +12,7 @@ use hyper::{
 };
 use pogo::http::Token;
 use pogo_http::client::{Body, HttpClient};
+use pogo_net::local_user::UserCheck;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -106,13 +107,13 @@ impl Connection {
         let scheme = if self.is_encrypted { "https" } else { "http" };
         let url = format!("{scheme}://{}{}", self.address, self.prefix);
 
-        let token = self.token_for(&self.connect().await?).await;
+        let token = self.token_for(&self.connect().await?);
         Ok(token.map(|token| token.dashboard_link(&url)).unwrap_or(url))
     }
 
     /// Returns the token to send to the other end of `stream`.
-    async fn token_for(&self, stream: &TcpStream) -> Option<Token> {
-        if self.uses_local_token && is_own_process(stream).await {
+    fn token_for(&self, stream: &TcpStream) -> Option<Token> {
+        if self.uses_local_token && is_own_process(stream) {
             // A member of this user has failed in the same way, and its response gives the remedy.
             return Token::local().ok();
         }
@@ -245,7 +246,7 @@ impl Connection {
         body: Option<(Body, u64)>,
     ) -> Result<Response<Incoming>, ClientError> {
         let stream = self.connect().await?;
-        let token = self.token_for(&stream).await;
+        let token = self.token_for(&stream);
         let stream = self.encrypt(stream).await?;
         let client = HttpClient::new(stream).await.map_err(|error| self.broken(&error))?;
 
@@ -367,9 +368,11 @@ impl Connection {
     }
 }
 
-/// Returns whether a process of this user on this machine is at the other end of `stream`.
-async fn is_own_process(stream: &TcpStream) -> bool {
-    stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
+/// Returns whether a process of this user on this machine is at the other end of `stream`. Another user could listen on
+/// a member's port while that member is down, and must not get the local token.
+fn is_own_process(stream: &TcpStream) -> bool {
+    let Ok(peer) = stream.peer_addr().map(|peer| peer.ip().to_canonical()) else { return false };
+    peer.is_loopback() && UserCheck::without_key(peer).check_tcp(stream).is_ok()
 }
 
 /// Converts a TLS handshake error into a message for the user.

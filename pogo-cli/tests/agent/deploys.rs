@@ -91,7 +91,7 @@ impl Cluster {
     fn apply(&self, specs: &Value, options: &[&str]) -> Command {
         self.write("specs.yaml", &specs.as_str().map_or_else(|| specs.to_string(), str::to_owned));
         let mut apply = pogo(&["apply", "specs.yaml", "--http", &self.agents[0].address]);
-        apply.args(options).current_dir(&self.dir).env("XDG_STATE_HOME", self.dir.path());
+        apply.args(options).current_dir(&self.dir);
         apply
     }
 
@@ -250,9 +250,7 @@ fn rerun_of_a_bad_batch_takes_down_no_more_workers() {
     let impatient = [&ROLLING[..], &["--wait", "500ms"]].concat();
     cluster.interrupt_first_batch(&bad);
 
-    let elsewhere = tempfile::tempdir().unwrap();
-    let output = cluster.apply(&bad, &impatient).env("XDG_STATE_HOME", elsewhere.path()).output();
-    let output = output.unwrap();
+    let output = cluster.apply(&bad, &impatient).output().unwrap();
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("not healthy after 500ms"),
         "{output:?}"

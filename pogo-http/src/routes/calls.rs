@@ -155,7 +155,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{Settings, router};
+    use crate::{Settings, Token, router};
 
     /// Replies with its token.
     struct Holder;
@@ -188,6 +188,7 @@ mod tests {
 
         let request = Request::post("/v1/children/holder%2Fa/call?within=30s")
             .header("host", "localhost")
+            .header("authorization", Token::local().unwrap().to_header().unwrap())
             .header("content-type", "application/json")
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
         let service = TowerToHyperService::new(router(&member, Settings::default()));

@@ -25,9 +25,8 @@ pub(super) async fn admit<B>(member: &Supervisor<B>, timeout: Duration) -> Resul
     };
     let error = StartError::UnsupportedMembers { members };
 
-    // A store lists a member that has crashed until its lease expires.
-    let backend = member.inner.facts.backend().filter(|backend| backend.lease_ttl.is_some());
-    if let Some(wait) = backend.map(Capabilities::preset_detection) {
+    // A member that has crashed is still listed until its failure is detected.
+    if let Some(wait) = member.inner.facts.backend().map(Capabilities::preset_detection) {
         tracing::warn!(target: LOG, "{error}; waiting up to {wait:?} in case they have just crashed");
         if poll(member, wait, <[_]>::is_empty).await.is_some() {
             return Ok(());
