@@ -39,6 +39,9 @@ fn compare_codecs(bytes: &[u8]) {
 }
 
 /// Checks parsing of `bytes` as a key file with several keys.
+///
+/// # Panics
+/// Panics if the parser accepts an invalid number of keys, or keys that do not round-trip.
 pub fn key_ring(bytes: &[u8]) {
     let Ok(Ok(keys)) = str::from_utf8(bytes).map(parse) else { return };
     assert!((1..=KeyRing::MAX_KEYS).contains(&keys.len()), "{} keys", keys.len());

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     api::Client,
     display,
+    options::Target,
     outcome::{Answered, ClientError},
     printing::note,
     table::{printable, table},
@@ -107,15 +108,16 @@ struct Done {
 
 /// Cordons, uncordons or forgets a member.
 pub(super) async fn change(
-    client: &Client,
+    target: &Target,
     member: &str,
     what: &str,
 ) -> Result<Answered, ClientError> {
+    let client = Client::of(target)?;
     let path = format!("/v1/members/{}/{what}", segment(member));
     let done: Done = client.agent.request(Method::POST, &path, None).await?;
     client.show(&done, |done| format!("{} is {}\n", printable(&done.member), done.result))?;
     if what == "forget" {
-        warn_of_loss(client).await;
+        warn_of_loss(&client).await;
     }
     Ok(Answered::Done)
 }

@@ -100,15 +100,9 @@ pub(crate) async fn run(command: ClientCommand) -> Result<Answered, ClientError>
         C::History { id, target } => jobs::history(&Client::of(&target)?, &id).await,
         C::Trigger(args) => jobs::trigger(&args).await,
         C::Explain { id, target } => explain::run(&Client::of(&target)?, &id).await,
-        C::Cordon { member, target } => {
-            members::change(&Client::of(&target)?, &member, "cordon").await
-        }
-        C::Forget { member, target } => {
-            members::change(&Client::of(&target)?, &member, "forget").await
-        }
-        C::Uncordon { member, target } => {
-            members::change(&Client::of(&target)?, &member, "uncordon").await
-        }
+        C::Cordon { member, target } => members::change(&target, &member, "cordon").await,
+        C::Forget { member, target } => members::change(&target, &member, "forget").await,
+        C::Uncordon { member, target } => members::change(&target, &member, "uncordon").await,
         C::Drain { member, within, wait, target } => {
             drain::drain(&Client::of(&target)?, &member, within, wait).await
         }

@@ -130,7 +130,7 @@ impl Runner<'_> {
             return Ok(Ok(()));
         }
 
-        let confirmed = self.commits.during(pin!(internal::confirm(&self.child))).await?;
+        let confirmed = self.commits.during(pin!(internal::confirm(self.child))).await?;
         Ok(confirmed.map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string())))
     }
 
@@ -241,7 +241,7 @@ impl Runner<'_> {
             message.name,
             self.child.id()
         );
-        internal::report_failed_handler(&self.child, reason.clone());
+        internal::report_failed_handler(self.child, reason.clone());
         self.refuse(DeliveryError::Failed { reason, cause: Cause::Crashed })
     }
 

@@ -132,7 +132,7 @@ impl Runner<'_> {
             && matches!(to, Target::Entity { .. })
         {
             internal::report_dead_letter(
-                &self.child,
+                self.child,
                 format!("{:?} to {to}: {:.500}", item.name, error.get()),
             );
         }

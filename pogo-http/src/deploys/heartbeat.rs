@@ -47,12 +47,12 @@ pub(crate) async fn receive(
     State(api): State<Interface>,
     QueryParams(query): QueryParams<HeartbeatQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    if !query.active {
-        api.heartbeats().lock().remove(&query.id);
-    } else {
+    if query.active {
         // A member that is still starting cannot renew anything.
         api.supervisor()?;
         renew(&api, query.id);
+    } else {
+        api.heartbeats().lock().remove(&query.id);
     }
     Ok(Json(json!({})))
 }

@@ -6,8 +6,6 @@
 //! request    2 (u16)   length (u32)   null
 //! response             length (u32)   JSON object with the activity of each kind
 //! ```
-//!
-//! An older member reads the start of the request as an invalid log request, and closes the stream at once.
 
 use std::{
     collections::BTreeMap,

@@ -62,7 +62,7 @@ pub(super) async fn open(
     start: PeerId,
 ) -> Result<Opened<Node>, MembershipError> {
     let users = user_check(&settings.config);
-    open_checking(settings, start, &users).await
+    Box::pin(open_checking(settings, start, &users)).await
 }
 
 /// Returns the check of a peer's user, which applies if the settings do not say which peers may join.

@@ -7,7 +7,8 @@
 //! Only Linux reveals the owner of a socket. On other systems, every peer is admitted.
 
 mod owner;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::{

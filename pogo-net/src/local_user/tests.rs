@@ -119,13 +119,13 @@ async fn handshake_fails_if_either_side_refuses_the_user() {
             .map(|refuses| context(if refuses { other_user() } else { own_user() }));
         let contexts = SecurityContexts { links: None, calls: &acceptor };
         let (here, there) = connection().await;
-        let (dialled, accepted) =
+        let (outgoing, incoming) =
             tokio::join!(dial_handshake(here, &dialler), accept_handshake(there, contexts));
 
         let is_refused = dialler_refuses || acceptor_refuses;
-        assert_eq!(matches!(dialled, Err(Failed::Rejected(Reject::OtherUser))), is_refused);
-        assert_eq!(accepted.is_err(), is_refused);
-        assert_eq!(matches!(accepted, Err(Some(Refusal::Key))), acceptor_refuses);
+        assert_eq!(matches!(outgoing, Err(Failed::Rejected(Reject::OtherUser))), is_refused);
+        assert_eq!(incoming.is_err(), is_refused);
+        assert_eq!(matches!(incoming, Err(Some(Refusal::Key))), acceptor_refuses);
     }
 }
 

@@ -90,6 +90,7 @@ pub(crate) struct SimArgs {
     pub plan: Option<PathBuf>,
     /// With --plan, print the event trace of one child, or of all children if none is given
     #[arg(long, value_name = "CHILD", num_args = 0..=1, requires = "plan", conflicts_with = "json")]
+    #[expect(clippy::option_option, reason = "clap's type for a flag with an optional value")]
     pub trace: Option<Option<String>>,
     /// Print JSON lines: one object per violation, then a summary
     #[arg(long)]

@@ -38,10 +38,6 @@ pub(super) async fn admit<B>(member: &Supervisor<B>, timeout: Duration) -> Resul
 }
 
 /// Returns the unsupported members as soon as they satisfy `is_awaited`, or `None` after `timeout`.
-#[expect(
-    clippy::redundant_closure_for_method_calls,
-    reason = "a path is not generic over the lifetime"
-)]
 async fn poll<B>(
     member: &Supervisor<B>,
     timeout: Duration,

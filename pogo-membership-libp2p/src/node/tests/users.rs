@@ -15,7 +15,7 @@ async fn refusing(config: Libp2pConfig) -> Rogue {
     let settings = Settings { config, cluster: ClusterName::new("pogo").unwrap() };
     let users = UserCheck::refusing_own_user(Ipv4Addr::LOCALHOST.into());
     let Opened { network, engine, gauges } =
-        open_checking(settings, PeerId::from_random(7), &users).await.unwrap();
+        Box::pin(open_checking(settings, PeerId::from_random(7), &users)).await.unwrap();
     Rogue { network, me: gauges.identity, engine: engine.me }
 }
 
