@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    bank::{Act, Bank, transfer, work},
+    bank::{Act, Bank, notify, transfer, work},
     fixture::{MINUTE, SECOND},
     homes,
 };
@@ -77,6 +77,42 @@ fn early_message_finds_its_receiver_paused_and_with_its_state() {
             assert_eq!(bank.balance(&format!("z{at}")), 107, "{backend:?}");
         }
     }
+}
+
+/// Returns whether the purse has stored that a process has begun to handle a message.
+fn has_start_marker(bank: &mut Bank, name: &str) -> bool {
+    let stored = bank.stored(name);
+    let inbox = stored["inbox"].as_object();
+    inbox.is_some_and(|rows| rows.values().any(|row| !row["started_by"].is_null()))
+}
+
+#[test]
+fn message_that_is_being_handled_during_the_save_is_delivered_after_the_restore() {
+    let mut source = Bank::new();
+    source.pause("b");
+    let slow_deposit = Act::All(vec![Act::Wait(SECOND * 5), Act::Add(7)]);
+    source.act("a", Act::All(vec![Act::Add(3), notify("b", slow_deposit)])).unwrap();
+
+    // The sender inherits the message, which makes it a suspect. The members also get boot ids that the target lacks.
+    source.restart_all_after(MINUTE);
+    source.run_for(MINUTE * 2);
+    source.resume("b");
+    while !has_start_marker(&mut source, "b") {
+        assert!(source.sim.now() < MINUTE * 10, "the receiver has stored no start marker");
+        source.run_for(SECOND / 2);
+    }
+
+    let snapshot = save(&mut source.sim);
+    assert_eq!(snapshot.why_inexact(), None);
+    assert!(has_start_marker(&mut source, "b"), "the handler has ended during the save");
+    source.run_for(MINUTE);
+    assert_eq!([source.balance("a"), source.balance("b")], [3, 7]);
+
+    let mut target = Bank::new();
+    target.run_for(source.sim.now());
+    assert_eq!(restore(&mut target.sim, &snapshot, |_| ()).restored, 2);
+    target.run_for(MINUTE * 2);
+    assert_eq!([target.balance("a"), target.balance("b")], [3, 7]);
 }
 
 #[test]
@@ -358,6 +394,7 @@ fn restored_entity_gets_the_mode_of_the_target() {
 
 homes::also_in_rows!(
     early_message_finds_its_receiver_paused_and_with_its_state,
+    message_that_is_being_handled_during_the_save_is_delivered_after_the_restore,
     revived_sender_finds_its_revived_receiver,
     pending_effect_is_counted_can_be_held_back_and_keeps_its_id,
 );
