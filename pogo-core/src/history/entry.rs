@@ -171,6 +171,13 @@ impl Entry {
         Some(StateRecord::unpack(value).ok()?.state)
     }
 
+    /// Returns the record of this entry with another `state`. Its place in the history is the same.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn to_record_with(&self, state: Bytes) -> Option<Record> {
+        let value = self.encode(state, None).ok()?;
+        Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))
+    }
+
     /// Returns the size of the value, if this member has it.
     pub(crate) fn value_bytes(&self) -> Option<usize> {
         self.value.as_ref().map(Bytes::len)

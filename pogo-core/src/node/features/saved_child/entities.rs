@@ -3,9 +3,11 @@
 //! An observer that moves a cluster runs no kind, so the checkpoint itself identifies an entity. The tests of `pogo-entity`
 //! check that this module reads its format correctly.
 
-use std::{num::NonZeroU32, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
+use bytes::Bytes;
 use serde::{Deserialize, de::IgnoredAny};
+use serde_json::value::RawValue;
 
 use super::{SavedChild, Stored, is_runnable, life_of};
 use crate::{
@@ -56,6 +58,18 @@ struct Channel {
     items: Vec<IgnoredAny>,
 }
 
+#[derive(Deserialize)]
+struct Received<'a> {
+    #[serde(borrow)]
+    inbox: BTreeMap<String, InboxRow<'a>>,
+}
+
+#[derive(Deserialize)]
+struct InboxRow<'a> {
+    #[serde(borrow)]
+    started_by: Option<&'a RawValue>,
+}
+
 /// What a saved entity does on its own once it is restored.
 #[derive(Debug, Clone)]
 pub(crate) struct SavedEntity {
@@ -91,6 +105,41 @@ pub(crate) fn receivers_of(checkpoint: &[u8]) -> Vec<ChildId> {
         return Vec::new();
     }
     outbox_of(checkpoint).into_iter().filter_map(|route| Some(route.to.entity?.id)).collect()
+}
+
+/// Returns an entity's checkpoint without the start markers of its inbox. Any other state is returned unchanged.
+///
+/// An entity takes the marker of a process that is not a member for a crash, and fails the message. In a snapshot, a marker
+/// usually means only that the handler was running during the save.
+pub(crate) fn without_start_markers(checkpoint: &Bytes) -> Bytes {
+    clear_start_markers(checkpoint).unwrap_or_else(|| checkpoint.clone())
+}
+
+/// Replaces each start marker with `null`, and copies all other bytes. Returns `None` if there is no marker.
+fn clear_start_markers(checkpoint: &[u8]) -> Option<Bytes> {
+    if !checkpoint.starts_with(CHECKPOINT_PREFIX) || checkpoint.starts_with(PLAIN_PREFIX) {
+        return None;
+    }
+
+    let Received { inbox } = serde_json::from_slice(checkpoint).ok()?;
+    let mut markers: Vec<&str> =
+        inbox.values().filter_map(|row| row.started_by.map(RawValue::get)).collect();
+    if markers.is_empty() {
+        return None;
+    }
+
+    // Each marker borrows from the checkpoint, so its address gives its position.
+    markers.sort_unstable_by_key(|marker| marker.as_ptr().addr());
+    let mut cleared = Vec::with_capacity(checkpoint.len());
+    let mut copied = 0;
+    for marker in markers {
+        let start = marker.as_ptr().addr() - checkpoint.as_ptr().addr();
+        cleared.extend_from_slice(checkpoint.get(copied..start)?);
+        cleared.extend_from_slice(b"null");
+        copied = start + marker.len();
+    }
+    cleared.extend_from_slice(checkpoint.get(copied..)?);
+    Some(cleared.into())
 }
 
 /// Returns whether a state record has the checkpoint of an entity.
@@ -173,6 +222,13 @@ impl SavedChild {
         })
     }
 
+    /// Applies [`without_start_markers`] to the saved state.
+    pub(crate) fn without_start_markers(self) -> Self {
+        let entry = self.state.as_ref().and_then(Entry::read);
+        let cleared = entry.and_then(|it| it.to_record_with(clear_start_markers(&it.state()?)?));
+        Self { state: cleared.or(self.state), ..self }
+    }
+
     /// Returns whether no call can start the child, because it is paused or has ended.
     pub(crate) fn is_paused_or_ended(&self) -> bool {
         let value = self.spec.value.as_ref().filter(|_| is_runnable(&self.spec));
@@ -220,5 +276,29 @@ impl Inspect<'_> {
     /// Returns whether a member has registered `kind`.
     pub(crate) fn is_kind_offered(self, kind: &Kind) -> bool {
         self.node().members.iter().any(|it| it.offers(kind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checkpoint(first: &str, second: &str) -> Bytes {
+        let state = r#"{"z":1e400, "inbox":{"a":{"started_by":"own"}},"started_by":"own"}"#;
+        let results = r#"[{"Ok":{"started_by":"own"}}]"#;
+        let inbox = format!(
+            r#"{{"b":{{"results":{results},"started_by":{first}}},"c":{{}},"a":{{"started_by":{second}}}}}"#
+        );
+        format!(r#"{{"entity_format":2,"state":{state},"inbox":{inbox},"purge":true}}"#).into()
+    }
+
+    #[test]
+    fn only_the_start_markers_of_the_inbox_are_cleared() {
+        let cleared = checkpoint("null", "null");
+        assert_eq!(without_start_markers(&checkpoint(r#""01""#, r#""02""#)), cleared);
+        assert_eq!(without_start_markers(&cleared), cleared);
+
+        let other_state = Bytes::from_static(br#"{"inbox":{"a":{"started_by":"01"}}}"#);
+        assert_eq!(without_start_markers(&other_state), other_state);
     }
 }

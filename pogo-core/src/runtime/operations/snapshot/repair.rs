@@ -14,7 +14,7 @@ use crate::{
     host::Workload,
     id::Kind,
     membership::Guarantee,
-    node::features::snapshot::{Stored, is_runnable, state_json},
+    node::features::snapshot::{Stored, is_runnable, state_json, without_start_markers},
     runtime::{
         handle::{
             access::{Access, AccessError},
@@ -113,7 +113,8 @@ impl Target {
                 let plan = saved.plan(&stored, false, false, now);
                 if plan.state.is_none() {
                     let current = stored.state.as_ref().and_then(state_json);
-                    comparison.has_others |= current != saved.saved_state();
+                    comparison.has_others |=
+                        current.as_ref().map(without_start_markers) != saved.saved_state();
                 } else if plan.fork.is_none() && stored.spec.as_ref().is_some_and(is_runnable) {
                     comparison.lost.extend(saved.entity().map(|entity| entity.kind));
                 }

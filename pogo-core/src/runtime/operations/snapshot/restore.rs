@@ -147,7 +147,7 @@ impl<B> Supervisor<B> {
     /// | Declared sets | Children stay in their sets. Each set has the saved revision, unless the cluster has a higher one |
     /// | Checkpoints and handed-over state | Each child inherits its state. A missing checkpoint is still missing |
     /// | Alarms | Each restored child has its alarm. One that has become due is delivered immediately |
-    /// | Outboxes | Pending messages are delivered, and pending effects run |
+    /// | Outboxes | Pending messages are delivered, even if their handlers were running during the save. Pending effects run |
     /// | Stopped and finished children | They do not run again. Neither does a temporary child that had started |
     /// | Cordons | Members with those names are cordoned, unless they were uncordoned in that cluster after the save |
     /// | Forgotten members | They stay forgotten, unless a live member or a listed voter has the name. A save counts them as cordoned |

@@ -13,7 +13,7 @@ use crate::{
         row::{Notes, Pause, Row},
     },
     membership::rows::{Expected, LoadedRow, RowCommit, RowRequest, RowResponse},
-    node::features::snapshot::{NewState, SavedRow, pending_effects},
+    node::features::snapshot::{NewState, SavedRow, pending_effects, without_start_markers},
     runtime::{
         handle::{
             access::{
@@ -158,9 +158,9 @@ impl Import<'_> {
         }
 
         let value = found.contents.as_ref().map(|contents| &contents.value);
-        let checkpoint = value.filter(|value| !value.is_empty());
+        let checkpoint = value.filter(|value| !value.is_empty()).map(without_start_markers);
         match checkpoint {
-            Some(checkpoint) if *checkpoint == saved.checkpoint => self.report.unchanged += 1,
+            Some(checkpoint) if checkpoint == saved.checkpoint => self.report.unchanged += 1,
             Some(_) => {
                 // A write has created the entity just before its kind was closed.
                 self.report.recreated.extend(is_bulk.then(|| saved.id.clone()));

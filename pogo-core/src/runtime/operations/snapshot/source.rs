@@ -1,4 +1,7 @@
 //! Reads the saved states and rows during a restore.
+//!
+//! The checkpoints of entities are returned without their start markers, so that a message that was being handled during the
+//! save is delivered again.
 
 use std::{
     io::{self, Read, Seek},
@@ -14,7 +17,7 @@ use super::{
     spool::Slot,
 };
 use crate::{
-    node::features::snapshot::{ClusterSnapshot, SavedChild, SavedRow},
+    node::features::snapshot::{ClusterSnapshot, SavedChild, SavedRow, without_start_markers},
     store::lock,
 };
 
@@ -39,7 +42,11 @@ impl Source {
         &self,
         indexed: Vec<IndexedChild>,
     ) -> Result<Vec<SavedChild>, SnapshotError> {
-        self.read(move |mut file| indexed.iter().map(|child| child.load(&mut file)).collect()).await
+        self.read(move |mut file| {
+            let children = indexed.iter().map(|child| child.load(&mut file));
+            children.map(|child| child.map(SavedChild::without_start_markers)).collect()
+        })
+        .await
     }
 
     /// Returns the rows of a chunk, each with its location if it is in the file.
@@ -53,7 +60,10 @@ impl Source {
             let bytes = chunk.read(&mut file)?;
             let locate = |position| Some(Location::Row(extent?.part(&bytes, position)?));
 
-            let rows = SavedRow::split(&bytes).map_err(invalid)?;
+            let mut rows = SavedRow::split(&bytes).map_err(invalid)?;
+            for (row, _) in &mut rows {
+                row.checkpoint = without_start_markers(&row.checkpoint);
+            }
             Ok(rows.into_iter().map(|(row, position)| (row, locate(position))).collect())
         })
         .await
