@@ -74,17 +74,19 @@ impl Server for EtcdServer {
         }
     }
 
-    fn promises() -> Capabilities {
-        EtcdMembership::new(config(&["127.0.0.1:1".to_owned()])).capabilities()
+    fn promises(ttl: Duration) -> Capabilities {
+        let config = config(&["127.0.0.1:1".to_owned()]).ttl(ttl).expect("valid TTL");
+        EtcdMembership::new(config).capabilities()
     }
 
     async fn process(
         kind: Kind,
+        ttl: Duration,
         authority: &Authority,
         _: &ClusterName,
         endpoints: &[String],
     ) -> EtcdMembership {
-        let config = config(endpoints).calls(calls());
+        let config = config(endpoints).ttl(ttl).expect("valid TTL").calls(calls());
         EtcdMembership::new(match kind {
             Kind::Shared | Kind::Own | Kind::Small => config,
             Kind::WithLogin => config.credentials(USER, PASSWORD),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo_conformance::{Cluster, HarnessError, Means, Need, Process, cases};
+use pogo_conformance::{Case, Cluster, HarnessError, Means, Need, Process, cases};
 use pogo_core::{
     id::{ClusterName, MemberName},
     membership::{Capabilities, Membership},
@@ -19,10 +19,15 @@ use pogo_core::{
 use pogo_membership_redis::CallsConfig;
 use tokio::sync::OnceCell;
 
-use crate::{etcd::Authority, proxy::Route};
+use crate::{etcd::Authority, members::TTL, proxy::Route};
 
 /// Extra time allowed because concurrent tests compete for CPU.
 pub(crate) const SLACK: Duration = Duration::from_secs(3);
+
+/// The cases that run many members on one thread, and in which no lease may expire. A busy machine can delay their
+/// renewals by more than [`TTL`].
+const LONG_LEASE_CASES: [&str; 1] = ["claim_has_one_owner_among_many_racers"];
+const LONG_TTL: Duration = Duration::from_secs(30);
 
 /// What kind of server a cluster needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,11 +53,12 @@ pub(crate) trait Server: Send + Sync + Sized + 'static {
     async fn start_for(kind: Kind, authority: &Authority) -> Arc<Self>;
 
     /// Returns the capabilities expected of a backend on this server.
-    fn promises() -> Capabilities;
+    fn promises(ttl: Duration) -> Capabilities;
 
     /// Creates an independent backend for `endpoints`.
     async fn process(
         kind: Kind,
+        ttl: Duration,
         authority: &Authority,
         cluster: &ClusterName,
         endpoints: &[String],
@@ -94,6 +100,7 @@ struct Joined<B> {
 pub(crate) struct Store<S: Server> {
     name: ClusterName,
     kind: Kind,
+    ttl: Duration,
     authority: Authority,
     server: OnceCell<Arc<S>>,
     processes: Mutex<BTreeMap<Process, Joined<S::Backend>>>,
@@ -125,14 +132,17 @@ pub(crate) fn calls() -> CallsConfig {
     CallsConfig::new(([127, 0, 0, 1], 0).into(), None).expect("loopback needs no key").expel(false)
 }
 
+/// Returns the case that is running. The thread name identifies it.
+fn this_case() -> Option<&'static Case> {
+    let thread = thread::current();
+    let name = thread.name()?.rsplit("::").next()?;
+    cases().iter().find(|case| case.name == name)
+}
+
 impl Kind {
-    /// Returns the kind that the current case needs. The thread name identifies the case.
+    /// Returns the kind that the current case needs.
     fn of_this_case() -> Self {
-        let thread = thread::current();
-        let name = thread.name().and_then(|name| name.rsplit("::").next());
-        let Some(case) = cases().iter().find(|case| Some(case.name) == name) else {
-            return Self::Own;
-        };
+        let Some(case) = this_case() else { return Self::Own };
         if case.needs.contains(&Need::Means(Means::Intruder)) {
             return Self::WithLogin;
         }
@@ -157,13 +167,15 @@ impl Kind {
 impl<S: Server> Store<S> {
     /// Creates a cluster for the case that is running on this thread.
     pub(crate) fn of_this_case(name: &ClusterName) -> Self {
-        Self::new(name, Kind::of_this_case())
+        let has_long_lease = this_case().is_some_and(|case| LONG_LEASE_CASES.contains(&case.name));
+        Self::new(name, Kind::of_this_case(), if has_long_lease { LONG_TTL } else { TTL })
     }
 
-    fn new(name: &ClusterName, kind: Kind) -> Self {
+    fn new(name: &ClusterName, kind: Kind, ttl: Duration) -> Self {
         Self {
             name: name.clone(),
             kind,
+            ttl,
             authority: Authority::new("conformance"),
             server: OnceCell::new(),
             processes: Mutex::default(),
@@ -197,7 +209,7 @@ impl<S: Server> Store<S> {
 #[async_trait]
 impl<S: Server> Cluster for Store<S> {
     fn promises(&self) -> Capabilities {
-        S::promises()
+        S::promises(self.ttl)
     }
 
     async fn backend(&self, process: &Process) -> Result<Arc<dyn Membership>, HarnessError> {
@@ -209,7 +221,8 @@ impl<S: Server> Cluster for Store<S> {
             return Ok(backend);
         }
         let route = Arc::new(self.server().await.new_route().await);
-        let backend = S::process(self.kind, &self.authority, &self.name, &route.endpoints()).await;
+        let backend =
+            S::process(self.kind, self.ttl, &self.authority, &self.name, &route.endpoints()).await;
         let backend = Arc::new(backend);
         let joined = Joined { route, backend: Arc::clone(&backend) };
         self.processes.lock().expect("no panic under this lock").insert(process.clone(), joined);
@@ -305,7 +318,7 @@ impl<S: Server> Cluster for Store<S> {
     }
 
     async fn other_wire(&self) -> Result<Box<dyn Cluster>, HarnessError> {
-        Ok(Box::new(Self::new(&self.name, Kind::Encrypted)))
+        Ok(Box::new(Self::new(&self.name, Kind::Encrypted, self.ttl)))
     }
 
     async fn stored_bytes(&self) -> Result<u64, HarnessError> {

@@ -16,9 +16,8 @@ use pogo_membership_postgres::{PostgresConfig, PostgresMembership};
 use tokio::sync::Mutex;
 
 use super::{
-    PostgresServer,
+    PostgresServer, backend,
     pooler::{Pooler, Protection},
-    process,
     server::PASSWORD,
     url,
 };
@@ -89,8 +88,8 @@ struct Deployment<A> {
     access: std::marker::PhantomData<A>,
 }
 
-fn login(endpoint: &str, query: &str, password: &str) -> PostgresMembership {
-    let url = url(endpoint, &format!("ttl={}s&calls=127.0.0.1:0&expel=no&{query}", TTL.as_secs()));
+fn login(endpoint: &str, ttl: Duration, query: &str, password: &str) -> PostgresMembership {
+    let url = url(endpoint, &format!("ttl={}s&calls=127.0.0.1:0&expel=no&{query}", ttl.as_secs()));
     PostgresMembership::new(
         PostgresConfig::from_url(&url).expect("a valid URL").0.password(password),
     )
@@ -119,12 +118,13 @@ impl<A: Access> Server for Deployment<A> {
         Arc::new(Self { server, pooler, access: std::marker::PhantomData })
     }
 
-    fn promises() -> Capabilities {
-        process(&["127.0.0.1:1".to_owned()]).capabilities()
+    fn promises(ttl: Duration) -> Capabilities {
+        backend(&url("127.0.0.1:1", &format!("ttl={}s", ttl.as_secs()))).capabilities()
     }
 
     async fn process(
         kind: Kind,
+        ttl: Duration,
         _: &Authority,
         _: &ClusterName,
         endpoints: &[String],
@@ -134,7 +134,7 @@ impl<A: Access> Server for Deployment<A> {
             Kind::WithLogin => "user=guarded",
             Kind::Encrypted => "sslmode=require",
         };
-        login(&endpoints[0], query, PASSWORD)
+        login(&endpoints[0], ttl, query, PASSWORD)
     }
 
     async fn new_route(&self) -> Route {
@@ -186,7 +186,7 @@ impl<A: Access> Server for Deployment<A> {
     async fn intruder(&self) -> Arc<dyn Membership> {
         let endpoint =
             self.pooler.as_ref().map_or_else(|| self.server.endpoint(), Pooler::endpoint);
-        Arc::new(login(&endpoint, "user=guarded", "wrong"))
+        Arc::new(login(&endpoint, TTL, "user=guarded", "wrong"))
     }
 
     async fn reported_bytes(&self, cluster: &ClusterName) -> u64 {

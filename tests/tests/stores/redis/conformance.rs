@@ -74,20 +74,21 @@ impl Server for RedisServer {
 
     /// Expects disk durability: these servers fsync every write, which the backend detects on
     /// joining.
-    fn promises() -> Capabilities {
-        let none = ["127.0.0.1:1".to_owned()];
-        let mut promises = RedisMembership::new(config(&none)).capabilities();
+    fn promises(ttl: Duration) -> Capabilities {
+        let config = config(&["127.0.0.1:1".to_owned()]).ttl(ttl).expect("valid TTL");
+        let mut promises = RedisMembership::new(config).capabilities();
         promises.durability = Durability::Disk;
         promises
     }
 
     async fn process(
         kind: Kind,
+        ttl: Duration,
         authority: &Authority,
         cluster: &ClusterName,
         endpoints: &[String],
     ) -> RedisMembership {
-        let config = config(endpoints).calls(calls());
+        let config = config(endpoints).ttl(ttl).expect("valid TTL").calls(calls());
         let backend = RedisMembership::new(match kind {
             Kind::Shared | Kind::Own | Kind::Small => config,
             Kind::WithLogin => config.credentials(USER, PASSWORD),
