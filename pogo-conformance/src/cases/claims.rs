@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use pogo_core::{
     id::FencingToken,
-    membership::{ClaimOutcome, DownReason, Guarantee},
+    membership::{ClaimOutcome, DownReason, Guarantee, MembershipError},
     record::Key,
     time::Timestamp,
 };
@@ -57,12 +57,25 @@ pub(crate) async fn acquire_eventually(
         .await
 }
 
+/// Repeats the request until it has an outcome. That is safe even after a timeout, because a holder gets its token again.
+async fn race(world: &World, racer: &Member, key: &str) -> Outcome<ClaimOutcome> {
+    let what = format!("{} learns who holds {key:?}", racer.me.name);
+    world
+        .eventually(&what, async || match racer.try_acquire(key).await? {
+            Err(MembershipError::Unavailable { .. } | MembershipError::Ambiguous { .. }) => {
+                Ok(None)
+            }
+            outcome => Ok(Some(outcome?)),
+        })
+        .await
+}
+
 pub(crate) async fn claim_has_one_owner_among_many_racers(world: &World) -> Outcome {
     let names: Vec<String> = (0..20).map(|nth| format!("racer-{nth}")).collect();
     let racers = try_join_all(names.iter().map(|name| world.join(name))).await?;
     for round in 0..5 {
         let key = format!("claim/{round}");
-        let outcomes = try_join_all(racers.iter().map(|racer| racer.acquire(&key))).await?;
+        let outcomes = try_join_all(racers.iter().map(|racer| race(world, racer, &key))).await?;
         let held: Vec<_> = racers
             .iter()
             .zip(&outcomes)
