@@ -3,6 +3,8 @@
 //! An error about a state, an argument, a request or a reply can become a child's status, an event or a log line. Their
 //! readers, such as the holder of the read-only token, must not learn the application's data.
 
+#[doc(hidden)]
+pub mod fields;
 mod path;
 #[cfg(test)]
 mod tests;
@@ -51,8 +53,8 @@ pub fn decode<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
     })
 }
 
-/// Returns an error for a `Deserialize` implementation, whose message [`decode`] does not omit.
-pub fn constant_error<E: de::Error>(message: &'static str) -> E {
+/// Returns an error for a `Deserialize` implementation, whose message [`decode`] does not omit. It must quote no value.
+pub fn constant_error<E: de::Error>(message: &str) -> E {
     E::custom(format_args!("{PREFIX}`: {message}"))
 }
 

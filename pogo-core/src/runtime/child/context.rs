@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName, RunId},
+    json::fields,
     node::{MemberView, StateUsage, StopReason},
     runtime::{
         error::Stopped,
@@ -291,12 +292,22 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     ///
     /// Handed-over state is offered to every attempt until one has decoded it and is ready.
     ///
+    /// If the state has fields that `S` does not know, this run's checkpoints and its handover keep them.
+    ///
     /// # Errors
     /// Returns [`StateError`] if the state is not a valid `S`. The stored state is unchanged. If the run then fails, the child moves
     /// to another eligible member with that state.
     #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
-        let state = self.run.inherited_checkpoint().as_ref().map(decode).transpose();
+        self.decode_inherited(|json, state| self.run.note_unknown_fields(json, state))
+    }
+
+    pub(super) fn decode_inherited(
+        &self,
+        inspect: impl FnOnce(&Bytes, &S),
+    ) -> Result<Option<S>, StateError> {
+        let json = self.run.inherited_checkpoint();
+        let state = json.map(|json| decode(&json).inspect(|it| inspect(&json, it))).transpose();
         if TypeId::of::<S>() != TypeId::of::<()>() {
             self.run.record_read(matches!(state, Ok(Some(_))));
         }
@@ -345,7 +356,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// timeout is then undone: the child starts again with that state, and is reported as unhealthy.
     #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
-        let Some(state) = encode(state).transpose() else { return Ok(()) };
+        let Some(state) = self.encode(state).transpose() else { return Ok(()) };
         let fits = state.as_ref().map_or(Ok(()), |json| self.check_size(json));
 
         let mut control = self.run.control();
@@ -388,9 +399,20 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     }
 
     pub(super) fn encode_checkpoint(&self, state: &S) -> Result<Option<Bytes>, HandOverError> {
-        let Some(json) = encode(state)? else { return Ok(None) };
+        let Some(json) = self.encode(state)? else { return Ok(None) };
         self.check_size(&json)?;
         Ok(Some(json))
+    }
+
+    /// Serializes a state, and checks that a successor could read it. Returns `None` if `S` is `()`.
+    fn encode(&self, state: &S) -> Result<Option<Bytes>, HandOverError> {
+        if TypeId::of::<S>() == TypeId::of::<()>() {
+            return Ok(None);
+        }
+
+        let json = serde_json::to_string(state)?;
+        crate::json::decode::<S>(json.as_bytes()).map_err(HandOverError::Unreadable)?;
+        Ok(Some(self.run.keep_unknown_fields(json, fields::rewrite::<S>)))
     }
 }
 
@@ -570,19 +592,6 @@ impl<S> ChildContext<S> {
             self.run.mailbox.callable.get_or_init(|| Arc::clone(callable_runs));
         }
     }
-}
-
-/// Serializes a state, and checks that a successor could read it. Returns `None` if `S` is `()`.
-fn encode<S: Serialize + DeserializeOwned + 'static>(
-    state: &S,
-) -> Result<Option<Bytes>, HandOverError> {
-    if TypeId::of::<S>() == TypeId::of::<()>() {
-        return Ok(None);
-    }
-
-    let state = serde_json::to_vec(state)?;
-    crate::json::decode::<S>(&state).map_err(HandOverError::Unreadable)?;
-    Ok(Some(state.into()))
 }
 
 fn decode<S: DeserializeOwned>(state: &Bytes) -> Result<S, StateError> {

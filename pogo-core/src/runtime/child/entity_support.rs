@@ -10,7 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     alarm::change_to,
     checkpoints,
-    context::{CheckpointError, ChildContext, HandOverError},
+    context::{CheckpointError, ChildContext, HandOverError, StateError},
 };
 use crate::{
     id::{ChildId, Kind},
@@ -112,6 +112,16 @@ pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
     ChildContext::new(cx.run)
 }
 
+/// Like [`inherited`](ChildContext::inherited), for a state that takes care of its own unknown fields.
+///
+/// # Errors
+/// As for [`inherited`](ChildContext::inherited).
+pub fn inherited<S: Serialize + DeserializeOwned + 'static>(
+    cx: &ChildContext<S>,
+) -> Result<Option<S>, StateError> {
+    cx.decode_inherited(|_, _| {})
+}
+
 /// Like [`checkpoint`](ChildContext::checkpoint), for a state that is known to decode. It is therefore not read back.
 ///
 /// # Errors
@@ -179,7 +189,7 @@ pub async fn confirm<S>(cx: &ChildContext<S>) -> Result<(), CheckpointError> {
     }
 }
 
-/// Logs and counts a message that has failed, and whose result no handler receives.
+/// Logs and counts a message that has failed, and that has no result handler.
 pub fn report_dead_letter<S>(cx: &ChildContext<S>, reason: String) {
     cx.run.report(Topic::DeadLetter, 1, reason);
 }

@@ -25,4 +25,5 @@ pub(super) mod reason;
 pub(super) mod run;
 pub(super) mod sharding;
 mod subtasks;
+mod unknown_fields;
 pub(super) mod watchdog;

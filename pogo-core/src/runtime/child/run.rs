@@ -205,6 +205,8 @@ pub(in crate::runtime) struct States {
     is_undecodable: bool,
     /// The only copy of such state, which is handed back if the run fails.
     to_return: Option<Bytes>,
+    /// The latest state, if the inherited one had fields that this release does not know.
+    pub(super) with_unknown_fields: Option<Arc<str>>,
     pub(in crate::runtime) checkpoints: Checkpoints,
 }
 

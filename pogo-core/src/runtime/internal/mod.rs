@@ -53,8 +53,8 @@ use super::{
 pub use super::{
     child::{
         entity_support::{
-            CommitKind, EntitySettings, commit, confirm, is_confirmed, report_dead_letter,
-            report_failed_handler, with_state,
+            CommitKind, EntitySettings, commit, confirm, inherited, is_confirmed,
+            report_dead_letter, report_failed_handler, with_state,
         },
         mailbox::reply::allow_stop,
     },

@@ -23,6 +23,7 @@ pub(in crate::runtime) enum Topic {
     InitialDiffers,
     DeadLetter,
     ScanFailed,
+    UnknownField,
 }
 
 impl Topic {
@@ -69,6 +70,10 @@ impl Topic {
             Self::DeadLetter => (
                 "a message failed, and no handler receives its result",
                 "more messages failed, and no handler receives their results",
+            ),
+            Self::UnknownField => (
+                "child state has a field that this release does not know",
+                "the state of more children has fields that this release does not know",
             ),
             Self::CastsDropped => ("casts were dropped", "more casts were dropped"),
         }
