@@ -202,7 +202,7 @@ groups:
         expr: sum by (job, instance) (increase(pogo_dead_letters_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Messages of entities on {{ $labels.instance }} failed for good within the last hour"
+          summary: "Messages of entities on {{ $labels.instance }} were parked or cancelled within the last hour"
           description: >-
             No result handler received their errors. The member's log names the sender, the receiver and the error.
             See "A message has failed" in the troubleshooting guide.

@@ -67,11 +67,16 @@ pub struct Arguments<'a> {
     values: vec::IntoIter<&'a RawValue>,
     /// The number of parameters, while the next value may instead be the list of all arguments.
     possible_list: Option<usize>,
+    removed_fields: &'static [&'static str],
 }
 
 impl<'a> Arguments<'a> {
     pub(crate) fn single(json: &'a RawValue) -> Self {
-        Self { values: vec![json].into_iter(), possible_list: None }
+        Self { values: vec![json].into_iter(), possible_list: None, removed_fields: &[] }
+    }
+
+    pub(crate) fn ignoring(self, removed_fields: &'static [&'static str]) -> Self {
+        Self { removed_fields, ..self }
     }
 
     pub(crate) fn split(json: &'a RawValue, parameters: Parameters) -> Result<Self, Failure> {
@@ -95,22 +100,22 @@ impl<'a> Arguments<'a> {
             );
             return Err(Failure::temporary(Cause::UnknownHandler, reason));
         }
-        Ok(Self { values: values.into_iter(), possible_list })
+        Ok(Self { values: values.into_iter(), possible_list, removed_fields: &[] })
     }
 
     /// Decodes the next argument. An omitted one is `null`.
     ///
     /// # Errors
-    /// Returns an error if the argument has another type.
+    /// Returns an error if the argument has another type, or a field that this release does not know.
     pub fn decode<T: Json>(&mut self) -> Result<T, Failure> {
         let json = self.next();
         let possible_list = self.possible_list.take();
-        let result = decode_args(json);
-        if result.is_err()
-            && self.unpack(json, possible_list)
-            && let Ok(first) = decode_args(self.next())
-        {
-            return Ok(first);
+        let result = decode_args(json, self.removed_fields);
+        if is_invalid(&result) && self.unpack(json, possible_list) {
+            let first = decode_args(self.next(), self.removed_fields);
+            if !is_invalid(&first) {
+                return first;
+            }
         }
         result
     }
@@ -128,6 +133,10 @@ impl<'a> Arguments<'a> {
         }
         is_list
     }
+}
+
+fn is_invalid<T>(result: &Result<T, Failure>) -> bool {
+    result.as_ref().is_err_and(|it| it.cause == Cause::InvalidValue)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     time::{Duration, SystemTime},
 };
 
@@ -40,6 +40,8 @@ pub(crate) enum Host {
     Test {
         id: ChildId,
         now: SystemTime,
+        /// Whether a write is running.
+        is_in_turn: Arc<AtomicBool>,
     },
 }
 
@@ -90,8 +92,8 @@ impl<E: Entity> Context<E> {
 
     /// Returns this member, for example to pass it to [`Entity::named`].
     ///
-    /// If two entities call each other from their handlers at the same time, both calls time out. Use
-    /// [`send`](Self::send) to change another entity.
+    /// Use [`send`](Self::send) to change another entity. A handler can await a read, and a write only if that has a key. If two
+    /// entities call each other from their handlers at the same time, both calls time out.
     pub const fn supervisor(&self) -> &Supervisor<()> {
         &self.scope.supervisor
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use pogo_core::runtime::Exit;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use crate::{
     Context, EffectContext, Entity, Handlers,
@@ -80,15 +80,12 @@ impl<E: Entity> Instance for Decoded<E> {
     }
 
     fn call<'a>(&'a mut self, index: usize, arguments: Arguments<'a>) -> Option<Responding<'a>> {
+        let arguments = arguments.ignoring(E::REMOVED_FIELDS);
         Some(self.definition.handlers.methods.get(index)?(&mut self.state, arguments, &mut self.cx))
     }
 
     fn alarm(&mut self) -> BoxFuture<'_, Exit> {
         Box::pin(self.state.alarm(&mut self.cx))
-    }
-
-    fn to_json(&self) -> serde_json::Result<Box<RawValue>> {
-        to_raw_value(&self.state)
     }
 
     fn round_trip(&mut self) -> Result<Raw, Failure> {

@@ -14,7 +14,7 @@ use pogo_core::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    Context, EntityRef, Handlers, Request, Response, Stored, definition::Definition,
+    Context, EntityRef, Handlers, Request, Response, Stored, definition::Definition, keys,
     kind::AnyEntity, replacement, run,
 };
 
@@ -24,7 +24,7 @@ use crate::{
 /// for timeouts and limits, `alarm` and `configure`. Implement the trait by hand only for a generic type.
 ///
 /// The state is stored as JSON, and may have 1 MiB together with its keys and outbox. The first write starts from `Default`. Give a
-/// field that a later release adds the attribute `#[serde(default)]`.
+/// field that a later release adds the attribute `#[serde(default)]`. An earlier release keeps that field when it writes.
 ///
 /// # Implementing it by hand
 /// Each handler is async, and takes exactly one argument and the context. Callers use an [`EntityRef`].
@@ -93,9 +93,15 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
 
     /// Whether the entity must be linearizable, or may fork to stay available.
     ///
-    /// The attribute sets `Linearizable`, or `Available` with the option `available`. Without the attribute, the default lets the
-    /// backend's URL decide.
-    const CONSISTENCY: Consistency = Consistency::Deployment;
+    /// The attribute sets `Available` with the option `available`.
+    const CONSISTENCY: Consistency = Consistency::Linearizable;
+
+    /// The names of the fields that this or an earlier release has removed from the state, or from the type of an argument. The
+    /// attribute sets this with the option `removed`.
+    ///
+    /// An unknown field with such a name is ignored, and the next write deletes it. Any other unknown field may belong to a newer
+    /// release. It is therefore kept if the state has it, and its request is refused if an argument has it.
+    const REMOVED_FIELDS: &'static [&'static str] = &[];
 
     /// Whether a handler may run again for the same call, if a crash has discarded its first run. Only one run is stored.
     ///
@@ -122,7 +128,7 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// How long one attempt of an [effect](Context::effect) may take before it is cancelled and retried. The default is 60 s.
     const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// How many [effects](Context::effect) of one entity run at once. By default there is no limit.
+    /// How many [effects](Context::effect) of one entity run at once. By default, only their order limits that.
     ///
     /// Only the oldest ones run, and an effect keeps its place through its retries. With 1, each effect therefore begins after
     /// the result of the previous one is stored. The value must not be 0.
@@ -131,8 +137,11 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// How long an entity stays in memory without a request. The default is 60 s.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// How long an entity remembers the [key](crate::Call::key) of a write after its latest use. The default is 10 minutes.
-    const KEY_LIFETIME: Duration = Duration::from_secs(10 * 60);
+    /// How long an entity always remembers the [key](crate::Call::key) of a write after its latest use. The default is 10 minutes.
+    ///
+    /// It remembers older keys for up to a day, as long as all its keys fit into 16 KiB, which is room for about 240. A lifetime
+    /// below the default is not extended.
+    const KEY_LIFETIME: Duration = keys::DEFAULT_LIFETIME;
 
     /// The most keys that an entity remembers. It refuses a further keyed write until one of them expires.
     ///
@@ -215,7 +224,7 @@ impl<E: Entity> Child for EntityKind<E> {
     }
 
     fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {
-        let inherited = cx.inherited().map(|it| it.map(Stored::erase));
+        let inherited = internal::inherited(&cx).map(|it| it.map(Stored::erase));
         run::start(Arc::<Definition<E>>::clone(&self.0), internal::with_state(cx), inherited)
     }
 }

@@ -80,9 +80,9 @@ impl<E> EntityError<E> {
 /// |---|---|
 /// | `Unavailable` | Yes, unless this member has stopped or is misconfigured |
 /// | `Interrupted`, `Busy`, `StoreRefused`, `KeysFull`, `OutboxFull`, `CheckpointFull` | Yes |
-/// | `UnknownHandler`, which includes an unknown optional argument | Yes |
+/// | `UnknownHandler`, which includes an unknown argument or field of an argument, and `UnknownField` | Yes |
 /// | `Paused`, `TooLarge`, `InvalidValue` | No |
-/// | `InvalidRequest`, which includes a handler that calls its own entity | No |
+/// | `InvalidRequest`, which includes a handler that calls its own entity, or awaits a write without a key | No |
 /// | `Panicked` | No. The panic affects no other request, and is logged and counted in `pogo_tasks_failed_total` |
 /// | `TimedOut` | No. The call has timed out by then, so mainly the senders of messages see this cause |
 /// | `Crashed` | No. If the input is the cause, each further call crashes two members |
@@ -126,6 +126,9 @@ pub enum Cause {
     /// Members have failed while they ran the handler of a read or a message. Its input may be the cause, for example of a
     /// stack overflow, so it is not repeated. A write ends as [`EntityError::Unknown`] instead.
     Crashed,
+    /// The write would lose a field of the state that another release has stored. That can happen during a rolling update, or
+    /// after a rollback.
+    UnknownField,
 }
 
 /// The result of a [message](crate::Context::send) whose handler returns `Reply<T, E>`.

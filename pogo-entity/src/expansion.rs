@@ -21,6 +21,7 @@ use crate::{
 pub use crate::{
     arguments::{Arguments, Parameters},
     handlers::encode_result as respond,
+    testing::turn::TestTurn,
 };
 
 /// Calls [`Entity::kind`]. A direct call would repeat the compiler's error for each missing derive.
@@ -118,16 +119,27 @@ pub trait IntoExit {
     /// # Errors
     /// Returns the handler's error.
     fn into_exit(self) -> Exit;
+
+    /// Returns whether the value is an error.
+    fn is_failure(&self) -> bool;
 }
 
 impl IntoExit for () {
     fn into_exit(self) -> Exit {
         Ok(())
     }
+
+    fn is_failure(&self) -> bool {
+        false
+    }
 }
 
 impl<X: Into<ChildError>> IntoExit for Result<(), X> {
     fn into_exit(self) -> Exit {
         self.map_err(Into::into)
+    }
+
+    fn is_failure(&self) -> bool {
+        self.is_err()
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     Cause, Context, EffectContext, EffectId, EffectWithContext, Entity, Response,
     arguments::{Arguments, Parameters},
     error::Failure,
-    json::{Raw, round_trip},
+    json::{self, Raw, round_trip},
     kind::{EntityChild, Responding},
     table::{Function, Table},
     wire::VALUE_BYTES,
@@ -180,7 +180,8 @@ impl<E: Entity> Handlers<E> {
         self.effect_results.push(TypeId::of::<R>());
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
-                encode_effect(function.run(shared.borrow(), decode_args(args)?, cx.id()).await)
+                let args = decode_args(args, E::REMOVED_FIELDS)?;
+                encode_effect(function.run(shared.borrow(), args, cx.id()).await)
             })
         }));
         self
@@ -207,9 +208,17 @@ impl<E: Entity> Handlers<E> {
         self.effect_results.push(TypeId::of::<R>());
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
-                encode_effect(function.run(shared.borrow(), decode_args(args)?, cx).await)
+                let args = decode_args(args, E::REMOVED_FIELDS)?;
+                encode_effect(function.run(shared.borrow(), args, cx).await)
             })
         }));
+        self
+    }
+
+    /// Lets the effect `name` run without waiting for those of earlier writes. See [`Context::effect`].
+    #[must_use]
+    pub fn unordered(mut self, name: &'static str) -> Self {
+        self.table.unordered_effects.push(name);
         self
     }
 }
@@ -234,10 +243,18 @@ pub(crate) fn report_panic(
     Failure::permanent(Cause::Panicked, format!("the handler {handler:?} panicked: {text}"))
 }
 
-pub(crate) fn decode_args<A: Json>(args: &RawValue) -> Result<A, Failure> {
-    crate::json::decode(args).map_err(|error| {
+pub(crate) fn decode_args<A: Json>(args: &RawValue, removed: &[&str]) -> Result<A, Failure> {
+    let value = json::decode(args).map_err(|error| {
         Failure::permanent(Cause::InvalidValue, format!("invalid arguments: {error}"))
-    })
+    })?;
+
+    // Ignoring a field of a newer release could change the meaning of the request.
+    let Some(name) = json::ignored_field(args, &value, removed) else { return Ok(value) };
+    let reason = format!(
+        "an argument has the field {name:?}, which the entity's member does not know: check its spelling, or retry after \
+         the rolling update; if the field has been removed, add `removed = [{name:?}]` to the entity's attribute"
+    );
+    Err(Failure::temporary(Cause::UnknownHandler, reason))
 }
 
 /// Returns the response for what a handler has returned.

@@ -1,4 +1,6 @@
 //! The idempotency keys that an entity remembers, each with the reply of its write.
+//!
+//! A key is never forgotten before its time of expiry. After that it is *extended*: it still counts, but only while there is room.
 
 use std::{
     collections::VecDeque,
@@ -17,10 +19,24 @@ use crate::{
     time::Time,
 };
 
+pub(crate) const DEFAULT_LIFETIME: Duration = Duration::from_secs(10 * 60);
+/// How long an extended key lasts after its latest use.
+const EXTENDED_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+/// The size of all keys above which none is extended. Every write stores all keys.
+const EXTENDED_BYTES: usize = 16 * 1024;
 /// An upper bound on the bytes that a stored key has besides its reply.
 pub(crate) const ENTRY_BYTES: usize = 64;
 /// The number of rejected keys that have a nonce of their own.
 const REJECTED_KEYS: usize = 32;
+
+/// Returns how long a key may outlast its expiry. A kind with a short `lifetime` wants its keys to be forgotten.
+pub(crate) fn extension(lifetime: Duration) -> Duration {
+    if lifetime < DEFAULT_LIFETIME {
+        Duration::ZERO
+    } else {
+        EXTENDED_LIFETIME.saturating_sub(lifetime)
+    }
+}
 
 /// The hashes of a key and of its request.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +84,10 @@ impl Entry {
         ENTRY_BYTES + self.reply.get().len()
     }
 
+    fn without_reply(&self) -> Arc<Self> {
+        Self::new((self.key, !self.request, self.expires, null()))
+    }
+
     /// Returns the bytes that discarding the reply would free.
     fn spare_bytes(&self) -> usize {
         self.reply.get().len().saturating_sub(RawValue::NULL.get().len())
@@ -93,6 +113,8 @@ pub(crate) struct Keys {
     entries: VecDeque<Arc<Entry>>,
     /// An upper bound on the stored size.
     bytes: usize,
+    /// The time of the latest [`expire`](Self::expire). The keys that have expired by then are the extended ones.
+    checked_at: Time,
 }
 
 impl Serialize for Keys {
@@ -112,7 +134,8 @@ impl From<Vec<Fields>> for Keys {
 }
 
 impl Keys {
-    pub(crate) const NONE: Self = Self { entries: VecDeque::new(), bytes: 0 };
+    pub(crate) const NONE: Self =
+        Self { entries: VecDeque::new(), bytes: 0, checked_at: Time::ZERO };
 
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -137,7 +160,7 @@ impl Keys {
             if bytes > 0 && freed > 0 {
                 bytes = bytes.saturating_sub(freed);
                 self.bytes -= freed;
-                *entry = Entry::new((entry.key, !entry.request, entry.expires, null()));
+                *entry = entry.without_reply();
             }
         }
         true
@@ -147,9 +170,9 @@ impl Keys {
         self.entries.back().map(|it| it.expires)
     }
 
-    /// Returns the response to a request whose key has been used.
-    pub(crate) fn repeat(&self, key: Key, now: Time) -> Option<Response> {
-        let entry = self.entries.iter().find(|it| it.key == key.key && it.expires > now)?;
+    /// Returns the response to a request whose key has been used, and expires after `time`.
+    pub(crate) fn repeat(&self, key: Key, time: Time) -> Option<Response> {
+        let entry = self.entries.iter().find(|it| it.key == key.key && it.expires > time)?;
         Some(if entry.request == key.request {
             Response::Ok(Raw::clone(&entry.reply))
         } else if entry.request == !key.request {
@@ -167,10 +190,34 @@ impl Keys {
         true
     }
 
-    pub(crate) fn expire(&mut self, now: Time) {
-        while self.entries.front().is_some_and(|it| it.expires <= now) {
+    /// Forgets the keys that have expired by the time `oldest`, and the extended keys that have no room.
+    pub(crate) fn expire(&mut self, now: Time, oldest: Time) {
+        self.checked_at = now;
+        while self.entries.front().is_some_and(|it| it.expires <= oldest) {
             self.remove(0);
         }
+        self.shrink_to(EXTENDED_BYTES);
+    }
+
+    /// Approaches a size of `bytes` at the cost of the extended keys. Their large replies are discarded first.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        if self.bytes <= bytes {
+            return;
+        }
+
+        for entry in self.entries.iter_mut().take_while(|it| it.expires <= self.checked_at) {
+            if self.bytes > bytes && entry.spare_bytes() > ENTRY_BYTES {
+                self.bytes -= entry.spare_bytes();
+                *entry = entry.without_reply();
+            }
+        }
+        while self.bytes > bytes && self.forget_extended() {}
+    }
+
+    /// Forgets the oldest extended key. Returns `false` if there is none.
+    pub(crate) fn forget_extended(&mut self) -> bool {
+        self.entries.front().is_some_and(|it| it.expires <= self.checked_at)
+            && self.remove(0).is_some()
     }
 
     pub(crate) fn insert(&mut self, key: Key, expires: Time, reply: Option<Raw>) {
@@ -254,7 +301,7 @@ mod tests {
         );
 
         assert!(keys.renew(Key { key: 2, request: 20 }, time(4)));
-        keys.expire(time(2));
+        keys.expire(time(2), time(2));
         assert_eq!(stored(&keys), r#"[[1,10,3000,"first"],[2,20,4000,"second"]]"#);
         assert_eq!(keys.last_expiry(), Some(time(4)));
 

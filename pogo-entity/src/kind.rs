@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use pogo_core::{
+    json::fields::{Rewrite, rewrite},
     runtime::{Callable, Child, ChildContext, Exit},
     spec::ChildSpec,
 };
@@ -39,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) idle_timeout: Duration,
     pub(crate) key_lifetime: Duration,
     pub(crate) max_keys: usize,
+    pub(crate) removed_fields: &'static [&'static str],
+    pub(crate) rewrite: Rewrite,
     pub(crate) configure: fn(ChildSpec) -> ChildSpec,
 }
 
@@ -58,6 +61,8 @@ impl Settings {
                 idle_timeout: E::IDLE_TIMEOUT,
                 key_lifetime: E::KEY_LIFETIME,
                 max_keys: E::MAX_KEYS,
+                removed_fields: E::REMOVED_FIELDS,
+                rewrite: rewrite::<E>,
                 configure: E::configure,
             }
         }
@@ -96,8 +101,6 @@ pub(crate) trait Instance: Send + Sync {
     fn call<'a>(&'a mut self, index: usize, arguments: Arguments<'a>) -> Option<Responding<'a>>;
 
     fn alarm(&mut self) -> BoxFuture<'_, Exit>;
-
-    fn to_json(&self) -> serde_json::Result<Box<RawValue>>;
 
     /// Returns the JSON of the state, and replaces the state with what is read back from that.
     fn round_trip(&mut self) -> Result<Raw, Failure>;

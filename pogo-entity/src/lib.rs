@@ -55,7 +55,7 @@
 //! | Follow its changes | [`Watch`] |
 //! | Read all entities of a kind without waking them | [`Scan`] |
 //! | Use its name, its alarm or its outbox in a method | [`Context`] |
-//! | List, drop or cancel the items in its outbox | [`pending`] |
+//! | List, retry, drop or cancel the items in its outbox | [`pending`] |
 //! | Test a method without a cluster | [`testing`] |
 //! | Change timeouts and limits | The constants of [`Entity`] |
 //!
@@ -88,6 +88,7 @@ mod entity;
 mod error;
 #[doc(hidden)]
 pub mod expansion;
+mod fields;
 mod gate;
 mod handlers;
 mod json;

@@ -130,7 +130,7 @@ const fn of_cause(cause: Cause) -> TurnOutcome {
         Cause::StoreRefused => TurnOutcome::StoreRefused,
         Cause::Panicked => TurnOutcome::Panicked,
         Cause::UnknownHandler => TurnOutcome::UnknownHandler,
-        Cause::InvalidRequest | Cause::InvalidValue => TurnOutcome::Invalid,
+        Cause::InvalidRequest | Cause::InvalidValue | Cause::UnknownField => TurnOutcome::Invalid,
         Cause::TooLarge => TurnOutcome::TooLarge,
         Cause::KeysFull => TurnOutcome::KeysFull,
         Cause::OutboxFull => TurnOutcome::OutboxFull,

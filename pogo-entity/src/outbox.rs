@@ -1,6 +1,12 @@
 //! The messages and effects that an entity has stored, and whose delivery is not complete.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Not, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, btree_map::Entry},
+    fmt,
+    ops::Not,
+    sync::Arc,
+};
 
 use pogo_core::{id::ChildId, spec::ChildSpec};
 use serde::{Deserialize, Serialize};
@@ -21,9 +27,12 @@ use crate::{
 const ROUTE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 56;
 const SINCE_BYTES: usize = 24;
+const GROUP_BYTES: usize = 20;
 pub(crate) const MARK_BYTES: usize = 20;
 /// The name of the effect as which a parked result is stored. No kind has such an effect.
 const PARKED: &str = "(parked result)";
+/// The same for a parked message. A member of 0.8.0 keeps it as an effect that it does not know.
+const PARKED_MESSAGE: &str = "(parked message)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,7 +56,7 @@ pub(crate) struct ReceiverSettings {
     pub(crate) is_sharded: bool,
 }
 
-/// A message, an effect or a parked result. A parked result replaces the `args` of its message or effect.
+/// A message or an effect. If it is parked, its result or a [`ParkedMessage`] replaces its `args`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) name: Cow<'static, str>,
@@ -57,12 +66,24 @@ pub(crate) struct Item {
     /// When a handler started this effect. A stored checkpoint may lack this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<Time>,
+    /// The same number for the effects of one function that one write has started, if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group: Option<u32>,
     /// Whether an operator has cancelled this message.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_cancelled: bool,
     /// The span that has added this item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) trace: Option<StoredTrace>,
+}
+
+/// A message that has failed, and that has no result handler. It waits for an operator.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ParkedMessage {
+    pub(crate) to: Target,
+    pub(crate) args: Raw,
+    /// The start of the JSON of its [`DeliveryError`](crate::DeliveryError).
+    pub(crate) error: String,
 }
 
 /// The sender's handler for the result of an item.
@@ -115,14 +136,46 @@ impl Outbox {
         &self.0
     }
 
-    /// Returns the routes that may have an attempt. Among the effects, those are the `concurrency` oldest.
-    pub(crate) fn active_routes(&self, concurrency: usize) -> impl Iterator<Item = &Route> {
+    /// Returns the routes that may have an attempt.
+    ///
+    /// An effect must be among the `concurrency` oldest. Unless its function is `unordered`, it must also come from the same
+    /// write as the oldest effect of that function.
+    pub(crate) fn active_routes<'a>(
+        &'a self,
+        concurrency: usize,
+        unordered: &'a [&str],
+    ) -> impl Iterator<Item = &'a Route> {
         let mut effects = 0;
+        let mut oldest_groups = BTreeMap::new();
+
         // The routes are in the order of their creation.
         self.0.iter().filter(move |route| {
-            effects += usize::from(route.to.runs_effect());
-            effects <= concurrency || !route.to.runs_effect()
+            let Some(effect) = route.effect() else { return true };
+            effects += 1;
+            let is_next = match oldest_groups.entry(&*effect.name) {
+                Entry::Vacant(entry) => {
+                    entry.insert(effect.group);
+                    true
+                }
+                Entry::Occupied(oldest) => effect.group.is_some() && effect.group == *oldest.get(),
+            };
+            effects <= concurrency && (is_next || unordered.contains(&&*effect.name))
         })
+    }
+
+    /// Marks the effects among the new `items` of one write, so that those of one function do not wait for each other.
+    pub(crate) fn group_effects(&self, items: &mut [(Target, Item)]) {
+        let mut by_function = BTreeMap::<_, Vec<_>>::new();
+        for (_, effect) in items.iter_mut().filter(|(to, _)| to.is_effect()) {
+            by_function.entry(effect.name.clone()).or_default().push(effect);
+        }
+
+        for effects in by_function.into_values().filter(|it| it.len() > 1) {
+            let latest = self.0.iter().rev().find_map(|route| route.effect()?.group);
+            for effect in effects {
+                effect.group = Some(latest.map_or(0, |it| it.wrapping_add(1)));
+            }
+        }
     }
 
     pub(crate) fn route(&self, id: UniqueId) -> Option<&Route> {
@@ -176,9 +229,9 @@ impl Outbox {
         items.filter_map(|item| item.trace.as_ref()).map(StoredTrace::bytes).sum()
     }
 
-    /// Checks that a parked result can replace an item of `removed` bytes. Returns a bound on the growth of the outbox.
+    /// Checks that a parked item can replace an item of `removed` bytes. Returns a bound on the growth of the outbox.
     pub(crate) fn check_parking(&self, parked: &Item, removed: usize) -> Option<usize> {
-        let added = (Target::PARKED.route_bytes() + parked.bytes()).saturating_sub(removed);
+        let added = (Target::PARKED_MESSAGE.route_bytes() + parked.bytes()).saturating_sub(removed);
         (self.bytes() + added <= space::OUTBOX_BYTES + space::OUTBOX_RESERVE_BYTES).then_some(added)
     }
 
@@ -221,6 +274,16 @@ impl Outbox {
 }
 
 impl Route {
+    fn effect(&self) -> Option<&Item> {
+        self.channel.items().front().filter(|_| self.to.runs_effect())
+    }
+
+    /// Returns the stored item and its contents, if this is the route of a parked message.
+    pub(crate) fn parked_message(&self) -> Option<(&Item, ParkedMessage)> {
+        let item = self.channel.items().front().filter(|_| self.to.is_parked_message())?;
+        Some((item, serde_json::from_str(item.args.get()).ok()?))
+    }
+
     pub(crate) fn cancellations(&self) -> usize {
         self.channel.items().iter().filter(|it| it.is_cancelled).count()
     }
@@ -232,7 +295,16 @@ impl Route {
 
 impl Item {
     pub(crate) const fn new(name: Cow<'static, str>, args: Raw) -> Self {
-        Self { name, args, then: None, since: None, is_cancelled: false, trace: None }
+        Self { name, args, then: None, since: None, group: None, is_cancelled: false, trace: None }
+    }
+
+    /// Returns an item with the same name, result handler and trace.
+    pub(crate) fn with_args(&self, args: Raw) -> Self {
+        Self {
+            then: self.then.clone(),
+            trace: self.trace.clone(),
+            ..Self::new(self.name.clone(), args)
+        }
     }
 
     /// Returns an upper bound on the stored size, without the trace.
@@ -240,20 +312,26 @@ impl Item {
         let then = self.then.as_ref().map_or(0, ResultHandler::bytes);
         let since = self.since.map_or(0, |_| SINCE_BYTES);
         let mark = if self.is_cancelled { MARK_BYTES } else { 0 };
-        ITEM_BYTES + self.name.len() + self.args.get().len() + then + since + mark
+        let group = self.group.map_or(0, |_| GROUP_BYTES);
+        ITEM_BYTES + self.name.len() + self.args.get().len() + then + since + group + mark
     }
 }
 
 impl Target {
     /// The target of a result whose handler has failed. Only that handler is retried.
     pub(crate) const PARKED: Self = Self::Effect(Cow::Borrowed(PARKED));
+    pub(crate) const PARKED_MESSAGE: Self = Self::Effect(Cow::Borrowed(PARKED_MESSAGE));
 
     pub(crate) fn is_parked(&self) -> bool {
         matches!(self, Self::Effect(name) if name == PARKED)
     }
 
+    pub(crate) fn is_parked_message(&self) -> bool {
+        matches!(self, Self::Effect(name) if name == PARKED_MESSAGE)
+    }
+
     pub(crate) fn runs_effect(&self) -> bool {
-        self.is_effect() && !self.is_parked()
+        self.is_effect() && !self.is_parked() && !self.is_parked_message()
     }
 
     pub(crate) const fn is_effect(&self) -> bool {
@@ -268,7 +346,11 @@ impl Target {
         }
     }
 
-    fn route_bytes(&self) -> usize {
+    pub(crate) const fn receiver(&self) -> Option<&ChildId> {
+        if let Self::Entity { id, .. } = self { Some(id) } else { None }
+    }
+
+    pub(crate) fn route_bytes(&self) -> usize {
         match self {
             // Escapes can double the size of an id.
             Self::Entity { id, settings } => {
@@ -284,6 +366,7 @@ impl fmt::Display for Target {
         match self {
             Self::Entity { id, .. } => write!(f, "{id:?}"),
             Self::Effect(_) if self.is_parked() => f.write_str("a parked result"),
+            Self::Effect(_) if self.is_parked_message() => f.write_str("an operator"),
             Self::Effect(name) => write!(f, "the effect {name:?}"),
         }
     }

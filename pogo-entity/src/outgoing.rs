@@ -37,6 +37,10 @@ impl<E: Entity> Context<E> {
     /// The message takes effect exactly once, and after this entity's earlier messages to the same receiver. Pogo retries it
     /// for as long as necessary, so the call's timeout is ignored. Use [`then`](Outgoing::then) to receive its result.
     ///
+    /// Without a result handler, a message whose handler panics is retried for about an hour. If it still fails, or if its
+    /// receiver rejects it, it is *parked*: this entity keeps it and is unhealthy, until an operator
+    /// [retries](crate::pending::retry_item) or drops it. Later messages overtake a parked one.
+    ///
     /// None of this handler's changes are applied if the outbox is full, or if the call is invalid, is a read or has a key. The
     /// outbox holds 128 KiB for each receiver or effect, and 384 KiB in all.
     pub fn send<'a, T: Entity, R: Json, X: Json>(
@@ -51,6 +55,9 @@ impl<E: Entity> Context<E> {
     /// The function is an `async fn(&Shared, A, EffectId) -> Result<R, X>` in the entity's block, and is named as
     /// `Self::function`. An entity without the attribute must [list](crate::Handlers::effect) it. Its last parameter can instead be an
     /// [`EffectContext`](crate::EffectContext), which also has its entity, its age and the supervisor.
+    ///
+    /// It waits until the effects of the same function from earlier writes have succeeded, unless the function has the attribute
+    /// `#[handler(unordered)]` or is listed as [unordered](crate::Handlers::unordered).
     ///
     /// It runs beside the entity's handlers and, up to [`Entity::EFFECT_CONCURRENCY`], its other effects. It can run more than once, so
     /// pass its [`EffectId`](crate::EffectId) to the other system as an idempotency key. Use [`then`](Outgoing::then) to receive the value in its `Ok`.

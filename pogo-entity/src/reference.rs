@@ -140,8 +140,12 @@ impl RawCall {
     pub(crate) fn send(self) -> BoxFuture<'static, Response> {
         let Self { entity, request, is_write, within } = self;
         Box::pin(async move {
-            let mut request = match request.and_then(|it| entity.refuse_own_handler().map(|()| it))
-            {
+            let checked = request.and_then(|request| {
+                entity.refuse_own_handler()?;
+                refuse_repeatable_write(&request, is_write)?;
+                Ok(request)
+            });
+            let mut request = match checked {
                 Ok(request) => request,
                 Err(failure) => return Response::NotApplied(failure),
             };
@@ -150,4 +154,15 @@ impl RawCall {
             entity.client.call(child, request, is_write, within).await
         })
     }
+}
+
+/// Fails for a write without a key in any handler. The handler may run again or be discarded, but its write would stay.
+fn refuse_repeatable_write(request: &Request, is_write: bool) -> Result<(), Failure> {
+    if is_write && request.key.is_none() && CURRENT.try_with(|_| ()).is_ok() {
+        return Err(Failure::misuse(
+            "a handler cannot await a write without a key, because a crash would repeat it: pass the call to `cx.send`, \
+             or add `.key(..)`",
+        ));
+    }
+    Ok(())
 }

@@ -10,7 +10,8 @@ use serde_json::value::RawValue;
 
 use crate::{
     Entity, Stored,
-    json::{self, dropped_fields, round_trip},
+    fields::FieldNotes,
+    json::{self, round_trip},
     pending::Place,
     space,
     stored::{Contents, FORMAT_WITH_MESSAGES, PREFIX},
@@ -43,17 +44,19 @@ pub(crate) fn set<E: Entity>(current: Option<&[u8]>, given: &[u8]) -> Result<Vec
         return Err("the new state is a whole checkpoint: give only its field `state`".to_owned());
     }
     let state: E = json::decode(given).map_err(|it| undecodable::<E>(&it))?;
-    let (state, _) =
-        round_trip(&state, "the new state", space::STATE_BYTES).map_err(|it| it.reason)?;
     // A misspelt field would otherwise get its default.
-    if let Some(field) = dropped_fields(given.get(), state.get()).first() {
+    if let Some(field) = json::ignored_field(given, &state, E::REMOVED_FIELDS) {
         return Err(format!(
             "the kind {:?} would not store the field {field:?} of the new state: correct or remove it",
             E::KIND
         ));
     }
+    let (state, _) =
+        round_trip(&state, "the new state", space::STATE_BYTES).map_err(|it| it.reason)?;
+
     let mut contents = records_of(current)?;
     contents.state = Some(state);
+    contents.fields = Some(FieldNotes::new(E::REMOVED_FIELDS));
     encode::<E>(contents)
 }
 
@@ -66,6 +69,7 @@ pub(crate) fn restore<E: Entity>(
         pogo_core::json::decode(earlier).map_err(|it| undecodable::<E>(&it))?;
     let mut contents = records_of(current)?;
     contents.state = earlier.contents.state;
+    contents.fields = earlier.contents.fields;
     contents.alarm = earlier.contents.alarm;
     encode::<E>(contents)
 }

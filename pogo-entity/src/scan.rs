@@ -97,7 +97,8 @@ impl<E: Entity> Scan<E> {
 
     /// Scans the entities `E` whose names begin with `prefix`.
     pub fn with_prefix<B>(member: &Supervisor<B>, prefix: &str) -> Self {
-        Self::of_kind(member, E::KIND, prefix)
+        let decode = |contents: &Contents| Ok(contents.decode_state()?.map(|(state, _)| state));
+        Self::with_decoder(member, E::KIND, prefix, decode)
     }
 }
 
@@ -105,6 +106,16 @@ impl<E: DeserializeOwned + Send + 'static> Scan<E> {
     /// Scans a kind whose type the caller does not have, for example as `Box<RawValue>`.
     #[doc(hidden)]
     pub fn of_kind<B>(member: &Supervisor<B>, kind: &str, prefix: &str) -> Self {
+        let decode = |contents: &Contents| contents.state.as_deref().map(decode).transpose();
+        Self::with_decoder(member, kind, prefix, decode)
+    }
+
+    fn with_decoder<B>(
+        member: &Supervisor<B>,
+        kind: &str,
+        prefix: &str,
+        decode: Decoder<E>,
+    ) -> Self {
         let name_offset = kind.len() + 1;
         let scan = StateScan::new(member, kind, format!("{kind}/{prefix}"));
         let batches = stream::try_unfold(scan, |mut scan| async move {
@@ -113,7 +124,7 @@ impl<E: DeserializeOwned + Send + 'static> Scan<E> {
         });
         let entities = batches.try_flatten().try_filter_map(move |(id, checkpoint)| {
             let name = id.as_str().get(name_offset..).unwrap_or_default();
-            ready(entity_of(name.to_owned(), checkpoint.as_deref()))
+            ready(entity_of(name.to_owned(), checkpoint.as_deref(), decode))
         });
         Self(entities.fuse().boxed())
     }
@@ -127,13 +138,16 @@ impl<E: DeserializeOwned + Send + 'static> Scan<E> {
     }
 }
 
+type Decoder<E> = fn(&Contents) -> serde_json::Result<Option<E>>;
+
 /// Returns `None` if the entity has been deleted.
-fn entity_of<E: DeserializeOwned>(
+fn entity_of<E>(
     name: String,
     checkpoint: Option<&RawValue>,
+    decode: Decoder<E>,
 ) -> Result<Option<(String, E)>, ScanError> {
     let Some(checkpoint) = checkpoint else { return Err(ScanError::StateLost { name }) };
-    match Contents::parse(checkpoint).and_then(|it| it.state.as_deref().map(decode).transpose()) {
+    match Contents::parse(checkpoint).and_then(|it| decode(&it)) {
         Ok(state) => Ok(state.map(|it| (name, it))),
         Err(error) => Err(ScanError::Undecodable { name, reason: error.to_string() }),
     }

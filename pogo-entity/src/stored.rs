@@ -1,16 +1,20 @@
 //! The checkpoint of an entity: `{"entity_format": 1, "state": ..., "alarm": ..., "keys": [...], ...}`.
 
-use std::{fmt, marker::PhantomData, ops::Not, time::Duration};
+use std::{collections::BTreeSet, fmt, marker::PhantomData, ops::Not, time::Duration};
 
-use pogo_core::runtime::internal::sharding::Workload;
+use pogo_core::{
+    json::{constant_error, fields::UnknownFields},
+    runtime::internal::sharding::Workload,
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::value::RawValue;
 
 use crate::{
     Cause, Entity,
     error::Failure,
+    fields::FieldNotes,
     json::Raw,
-    keys::{Keys, Rejections},
+    keys::{self, Keys, Rejections},
     outbox::{Item, Outbox, Target},
     protocol::{inbox::Inbox, tickets::Tickets},
     space,
@@ -26,6 +30,9 @@ pub(crate) const FORMAT_WITH_MESSAGES: u32 = 2;
 /// An entity with an outbox does not go idle. If it stops anyway, as after a failed start, an alarm wakes it this much later.
 const OUTBOX_WAKE: Duration = Duration::from_secs(60);
 
+/// The stored size of the time of a purge.
+const PURGE_BYTES: usize = 30;
+
 /// Everything that an entity stores.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Contents {
@@ -33,6 +40,9 @@ pub(crate) struct Contents {
     /// `None` if the entity has been deleted or was never written.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "even_if_null")]
     pub(crate) state: Option<Raw>,
+    /// `None` if the state's writer has left no notes, because it was a hand-written child or an earlier version of Pogo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fields: Option<FieldNotes>,
     /// When the alarm handler is due. The child's own alarm may be earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) alarm: Option<Time>,
@@ -50,6 +60,9 @@ pub(crate) struct Contents {
     /// Whether keys or tickets may have replies from before a deletion. They are removed even if no further write comes.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) purge: bool,
+    /// The latest expiry of a key from before that deletion. Such a key is not extended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) purge_until: Option<Time>,
 }
 
 pub(crate) fn even_if_null<'de, D: Deserializer<'de>>(
@@ -62,6 +75,7 @@ impl Contents {
     pub(crate) const EMPTY: Self = Self {
         entity_format: FORMAT,
         state: None,
+        fields: None,
         alarm: None,
         keys: Keys::NONE,
         rejections: Rejections::new(),
@@ -69,6 +83,7 @@ impl Contents {
         outbox: Outbox::new(),
         inbox: Inbox::new(),
         purge: false,
+        purge_until: None,
     };
 
     /// Decodes a checkpoint, apart from its state. JSON without the envelope is the bare state of a hand-written child.
@@ -78,11 +93,27 @@ impl Contents {
         }
         let contents: Self = crate::json::decode(json)?;
         if ![FORMAT, FORMAT_WITH_MESSAGES].contains(&contents.entity_format) {
-            return Err(pogo_core::json::constant_error(
+            return Err(constant_error(
                 "a newer release of Pogo has stored it: upgrade this member",
             ));
         }
         Ok(contents)
+    }
+
+    /// Returns the state, and its fields that `E` does not know.
+    pub(crate) fn decode_state<E: Entity>(
+        &self,
+    ) -> serde_json::Result<Option<(E, Option<UnknownFields>)>> {
+        let Some(json) = &self.state else { return Ok(None) };
+        let state = crate::json::decode::<E>(json)?;
+
+        let unknown =
+            UnknownFields::of(json.get(), &state).and_then(|it| it.without(E::REMOVED_FIELDS));
+        if let (Some(notes), Some(unknown)) = (&self.fields, &unknown) {
+            let checked = notes.check_for_renaming(unknown);
+            checked.map_err(|reason| constant_error::<serde_json::Error>(&reason))?;
+        }
+        Ok(Some((state, unknown)))
     }
 
     /// Chooses the oldest format that can hold the contents.
@@ -104,11 +135,18 @@ impl Contents {
         self.keys.last_expiry().max(self.rejections.last_expiry()).max(self.tickets.last_expiry())
     }
 
-    pub(crate) fn expire(&mut self, now: Time) {
-        self.keys.expire(now);
+    pub(crate) fn expire(&mut self, now: Time, key_lifetime: Duration) {
+        let mut oldest = now.before(keys::extension(key_lifetime));
+        if self.purge {
+            let until = self.purge_until.filter(|_| self.state.is_some());
+            oldest = oldest.max(until.map_or(now, |it| it.min(now)));
+        }
+        self.keys.expire(now, oldest);
         self.rejections.expire(now);
         self.tickets.expire(now);
-        self.purge &= self.last_expiry().is_some();
+
+        self.purge &= self.last_expiry() > Some(now);
+        self.purge_until = self.purge_until.filter(|_| self.purge);
     }
 
     /// Returns whether the replies that a deletion has left have all expired.
@@ -164,10 +202,20 @@ impl Contents {
             + self.outbox.bytes()
             + self.outbox.trace_bytes()
             + self.inbox_bytes()
+            + self.fields.as_ref().map_or(0, FieldNotes::bytes)
+            + self.purge_until.map_or(0, |_| PURGE_BYTES)
     }
 
-    /// Makes room for a state of `state_bytes`, and for `added` bytes of records. The replies of keys give way if necessary.
+    /// Makes room for a state of `state_bytes`, and for `added` bytes of records.
+    ///
+    /// If necessary, the extended keys are forgotten, and then the replies of the other keys.
     pub(crate) fn make_room(&mut self, state_bytes: usize, added: usize) -> Result<(), Failure> {
+        let needed = state_bytes + self.record_bytes() + added;
+        if needed <= space::TOTAL_BYTES {
+            return Ok(());
+        }
+        self.keys.shrink_to(self.keys.bytes().saturating_sub(needed - space::TOTAL_BYTES));
+
         let records = self.record_bytes() + added;
         let excess = (state_bytes + records).saturating_sub(space::TOTAL_BYTES);
         if excess == 0 || self.keys.discard_replies(excess) {
@@ -211,17 +259,20 @@ pub struct Stored<E> {
     pub(crate) contents: Contents,
     /// Whether a hand-written child of the same kind has stored a bare `E`.
     pub(crate) is_bare: bool,
+    /// The names of the state's fields that this release does not know.
+    pub(crate) unknown_fields: BTreeSet<String>,
     entity: PhantomData<fn() -> E>,
 }
 
 impl<E> Stored<E> {
     pub(crate) fn new(mut contents: Contents) -> Self {
         contents.update_format();
-        Self { contents, is_bare: false, entity: PhantomData }
+        Self { contents, is_bare: false, unknown_fields: BTreeSet::new(), entity: PhantomData }
     }
 
     pub(crate) fn erase(self) -> Box<Stored<()>> {
-        Box::new(Stored { contents: self.contents, is_bare: self.is_bare, entity: PhantomData })
+        let Self { contents, is_bare, unknown_fields, .. } = self;
+        Box::new(Stored { contents, is_bare, unknown_fields, entity: PhantomData })
     }
 }
 
@@ -236,10 +287,12 @@ impl<'de, E: Entity> Deserialize<'de> for Stored<E> {
         let json = <&RawValue>::deserialize(deserializer)?;
         let is_bare = !json.get().starts_with(PREFIX);
         let contents = Contents::parse(json).map_err(Error::custom)?;
-        if let Some(state) = &contents.state {
-            crate::json::decode::<E>(state).map_err(Error::custom)?;
-        }
-        Ok(Self { is_bare, ..Self::new(contents) })
+        let decoded = contents.decode_state::<E>().map_err(Error::custom)?;
+
+        let unknown = decoded.and_then(|(_, unknown)| unknown);
+        let fields = unknown.iter().flat_map(UnknownFields::fields);
+        let unknown_fields = fields.map(|it| it.name.clone()).collect();
+        Ok(Self { is_bare, unknown_fields, ..Self::new(contents) })
     }
 }
 

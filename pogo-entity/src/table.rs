@@ -59,6 +59,7 @@ impl Handler {
 pub(crate) struct Table {
     handlers: Vec<Handler>,
     effects: Vec<(&'static str, TypeId)>,
+    pub(crate) unordered_effects: Vec<&'static str>,
 }
 
 impl Table {

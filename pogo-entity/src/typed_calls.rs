@@ -62,7 +62,7 @@ impl<E: Entity, R: Json, X: Json> WriteCall<E, R, X> {
     /// Sets an idempotency key of 1 to 256 bytes, such as an order number. It makes the write safe to repeat in
     /// another call, for example after the caller itself has crashed.
     ///
-    /// A successful write stores its key and its reply for [`Entity::KEY_LIFETIME`]. A repetition in that time returns
+    /// A successful write stores its key and its reply for [10 minutes to a day](Entity::KEY_LIFETIME). A repetition in that time returns
     /// the same reply, runs no method and renews the lifetime. A different request returns [`EntityError::KeyUsed`]. A write
     /// that fails does not use up its key.
     pub fn key(mut self, key: impl fmt::Display) -> Self {

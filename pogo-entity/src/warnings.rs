@@ -18,7 +18,7 @@ const MAX_FIELDS: usize = 100;
 pub(crate) struct Warnings {
     last_retry: Mutex<Option<Time>>,
     last_unhealthy: Mutex<Option<Time>>,
-    dropped_fields: Mutex<BTreeSet<String>>,
+    unknown_fields: Mutex<BTreeSet<String>>,
     outdated_spec: OnceLock<()>,
 }
 
@@ -43,10 +43,10 @@ impl Warnings {
     }
 
     /// Warns once for each field.
-    pub(crate) fn dropped_field(&self, kind: &str, entity: &ChildId, field: &str) {
-        let mut known = self.dropped_fields.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn unknown_field(&self, kind: &str, entity: &ChildId, field: &str) {
+        let mut known = self.unknown_fields.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() < MAX_FIELDS && known.insert(field.to_owned()) {
-            tracing::warn!(target: LOG, kind, field, entity = %Escaped(entity), "the stored state has a field that this release does not know; each write to such an entity drops it");
+            tracing::warn!(target: LOG, kind, field, entity = %Escaped(entity), "the stored state has a field that this release does not know; writes keep it, unless the option `removed` of the entity's attribute names it");
         }
     }
 }

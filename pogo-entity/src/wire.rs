@@ -125,6 +125,8 @@ pub(crate) enum Relayed {
     Batch(Batch),
     /// An operator drops or cancels an item.
     Drop(Place),
+    /// An operator sends a parked message again.
+    Retry(Place),
 }
 
 /// One attempt of a channel. Without messages, it only confirms results.

@@ -62,6 +62,7 @@ message.querySelector("button").addEventListener("click", unsay);
 const DROPS = {
   message: ({ name, receiver, result_handler }) => `${receiver} will not apply the message ${name}, unless it already has. ${result_handler ? `The handler ${result_handler} will receive the true result.` : "It has no result handler, so nothing will be refunded."}`,
   effect: ({ name }) => `The effect ${name} will not be retried, and no result handler will run. An earlier attempt may have reached the other system.`,
+  parked_message: ({ name, receiver, error }) => `${receiver} will never apply the message ${name}, and nothing will be refunded. To send it again instead, use pogo state --retry. It has failed with ${error}.`,
   parked_result: ({ name, result_handler }) => `The handler ${result_handler} will never receive the result of ${name}.`,
   unconfirmed_results: ({ sender }) => (sender ? `These results will be deleted, unless ${sender} still needs them.` : "The sender of these results is not known. If it still exists, it can repeat those messages."),
 };

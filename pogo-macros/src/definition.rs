@@ -10,7 +10,7 @@ use syn::{
 use crate::{
     method::Method,
     options::Options,
-    references,
+    references, test_turn,
     types::{is_named, last_segment},
 };
 
@@ -26,7 +26,7 @@ const SETTINGS: &[&str] = &[
     "ON_MISSING_STATE",
 ];
 /// The constants that follow from the attribute's options.
-const OPTIONS: &[&str] = &["KIND", "CONSISTENCY", "REPEATABLE"];
+const OPTIONS: &[&str] = &["KIND", "CONSISTENCY", "REMOVED_FIELDS", "REPEATABLE"];
 /// The functions that the attribute adds to the entity's type.
 const GENERATED: &[&str] = &["kind", "named"];
 
@@ -51,6 +51,8 @@ pub(crate) struct Listed {
     pub(crate) wire_name: String,
     /// Its `cfg` attributes.
     pub(crate) conditions: Vec<Attribute>,
+    /// Whether it is an effect that does not wait for earlier ones.
+    pub(crate) is_unordered: bool,
 }
 
 pub(crate) struct Effect {
@@ -97,14 +99,29 @@ impl Definition {
         if errors.is_empty() {
             errors.extend(references::check(&definition));
         }
+        if errors.is_empty() {
+            definition.wrap_methods();
+        }
         Some(definition)
+    }
+
+    fn wrap_methods(&mut self) {
+        for item in &mut self.block.items {
+            if let ImplItem::Fn(function) = item
+                && let Some(receiver) = function.sig.receiver()
+                && let Ok(method) = Method::parse(&function.sig, receiver)
+            {
+                test_turn::wrap(function, &method);
+            }
+        }
     }
 
     fn add_constant(&mut self, constant: &ImplItemConst) -> syn::Result<()> {
         if SETTINGS.iter().any(|it| constant.ident == it) {
             self.settings.push(constant.clone());
         } else if OPTIONS.iter().any(|it| constant.ident == it) {
-            let message = "set this in the attribute, with `kind`, `available` or `no_repeat`";
+            let message =
+                "set this in the attribute, with `kind`, `available`, `removed` or `no_repeat`";
             return Err(Error::new_spanned(&constant.ident, message));
         }
         Ok(())
@@ -121,6 +138,10 @@ impl Definition {
         let Some(receiver) = signature.receiver() else {
             return self.add_associated_function(function, listed);
         };
+        if listed.is_unordered {
+            return Err(Error::new_spanned(&signature.ident, "only an effect can be `unordered`"));
+        }
+
         let method = Method::parse(signature, receiver)?;
         if signature.ident != "alarm" {
             let visibility = function.vis.clone();
@@ -187,16 +208,21 @@ impl Listed {
         function.attrs.retain(|it| !it.path().is_ident("handler"));
         let ident = function.sig.ident.clone();
         let mut wire_name = ident.unraw().to_string();
+        let mut is_unordered = false;
         for attribute in settings {
             attribute.parse_nested_meta(|option| {
-                if !option.path.is_ident("name") {
-                    return Err(option.error("the only option of a handler is `name = \"…\"`"));
+                if option.path.is_ident("name") {
+                    wire_name = option.value()?.parse::<LitStr>()?.value();
+                } else if option.path.is_ident("unordered") {
+                    is_unordered = true;
+                } else {
+                    return Err(option
+                        .error("the options are `name = \"…\"`, and `unordered` for an effect"));
                 }
-                wire_name = option.value()?.parse::<LitStr>()?.value();
                 Ok(())
             })?;
         }
-        Ok(Self { ident, wire_name, conditions: attributes(function, "cfg") })
+        Ok(Self { ident, wire_name, conditions: attributes(function, "cfg"), is_unordered })
     }
 }
 

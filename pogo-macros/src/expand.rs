@@ -33,6 +33,7 @@ fn implementation(definition: &Definition) -> TokenStream {
     let consistency = if options.is_available { quote!(Available) } else { quote!(Linearizable) };
     let is_repeatable = !options.forbids_repetition;
     let is_sharded = options.is_sharded;
+    let removed = &options.removed_fields;
     let shared = options.shared.as_ref().map_or_else(|| quote!(()), |it| quote!(#it));
     let settings = definition.settings.iter().map(|ImplItemConst { attrs, ident, ty, .. }| {
         let conditions = attrs.iter().filter(|it| it.path().is_ident("cfg"));
@@ -40,9 +41,10 @@ fn implementation(definition: &Definition) -> TokenStream {
     });
     let handlers = definition.handlers.iter().map(|it| table_entry(it, entity));
     let effects = definition.effects.iter().map(|Effect { listed, takes_context }| {
-        let Listed { ident, wire_name, conditions } = listed;
+        let Listed { ident, wire_name, conditions, is_unordered } = listed;
         let add = if *takes_context { quote!(effect_with_context) } else { quote!(effect) };
-        quote!(#(#conditions)* let on = on.#add(#wire_name, Self::#ident);)
+        let order = is_unordered.then(|| quote!(.unordered(#wire_name)));
+        quote!(#(#conditions)* let on = on.#add(#wire_name, Self::#ident) #order;)
     });
     let alarms = definition.alarms.iter().map(|(listed, method)| alarm(listed, method));
     let configures = definition.configures.iter().map(|Listed { conditions, .. }| {
@@ -67,6 +69,7 @@ fn implementation(definition: &Definition) -> TokenStream {
             const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::#consistency;
             const REPEATABLE: bool = #is_repeatable;
             const SHARDED: bool = #is_sharded;
+            const REMOVED_FIELDS: &'static [&'static str] = &[#(#removed),*];
             const PUBLIC_METHODS: &'static [pogo::entity::untyped::PublicMethod] = &[#(#public),*];
             #(#settings)*
             type Shared = #shared;
@@ -107,7 +110,7 @@ fn public_method(Handler { listed, method, .. }: &Handler) -> TokenStream {
 
 /// Returns a statement that adds a method to the table `on`.
 fn table_entry(Handler { listed, method, .. }: &Handler, entity: &Type) -> TokenStream {
-    let Listed { ident, wire_name, conditions } = listed;
+    let Listed { ident, wire_name, conditions, .. } = listed;
     let is_write = method.is_write;
     let required = method.required_arguments();
     let total = method.arguments.len();
@@ -244,7 +247,7 @@ fn typed_reference(definition: &Definition, reference: &Ident) -> TokenStream {
 
 /// Returns the method of the typed reference that builds a request.
 fn request(handler: &Handler, entity: &Type) -> TokenStream {
-    let Handler { listed: Listed { ident, wire_name, conditions }, method, visibility, .. } =
+    let Handler { listed: Listed { ident, wire_name, conditions, .. }, method, visibility, .. } =
         handler;
     let documentation = match &handler.documentation[..] {
         [] => {

@@ -1,13 +1,14 @@
 //! The attribute that defines an entity. Use it as `pogo::entity`, which has its documentation.
 //!
 //! `definition` and `method` parse the `impl` block, and `references` checks the functions that its methods name. `expand`
-//! generates the code, which only calls `pogo-entity`.
+//! and `test_turn` generate the code, which only calls `pogo-entity`.
 
 mod definition;
 mod expand;
 mod method;
 mod options;
 mod references;
+mod test_turn;
 mod types;
 
 use proc_macro::TokenStream;

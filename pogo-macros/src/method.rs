@@ -24,6 +24,7 @@ pub(crate) struct ContextParameter {
     /// The number of arguments before it.
     pub(crate) position: usize,
     pub(crate) name: Option<Ident>,
+    pub(crate) is_mutable: bool,
 }
 
 /// A value that the caller supplies.
@@ -94,7 +95,7 @@ impl Method {
             let message = "a read cannot change the context: take `&Context<Self>`, or `&mut self`";
             return Err(mistake(declared, message));
         } else {
-            self.context = Some(ContextParameter { position, name });
+            self.context = Some(ContextParameter { position, name, is_mutable });
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The text of `pogo state --items` and `--drop`.
+//! The text of `pogo state --items`, `--drop` and `--retry`.
 
 use pogo::entity::pending::{Dropped, Item, ItemKind};
 
@@ -23,7 +23,21 @@ pub(super) fn list(items: &[Item]) -> String {
     let rows: Vec<_> = items.iter().map(row).collect();
     let table = table(["ITEM", "KIND", "HANDLER", "RESULT HANDLER", "VALUE"], &rows);
     let warning = if items.iter().any(has_unknown_sender) { UNKNOWN_SENDER } else { "" };
-    format!("{table}\n--drop ITEM cancels a message, and removes any other item\n{warning}")
+    let hint = "--drop ITEM cancels a message, and removes any other item";
+    format!("{table}\n{}{hint}\n{warning}", parked_messages(items))
+}
+
+/// Lists why each parked message has failed.
+fn parked_messages(items: &[Item]) -> String {
+    let line = |item: &Item| {
+        Some(format!("{} has failed: {}\n", item.id, printable(item.error.as_deref()?)))
+    };
+    let lines: String = items.iter().filter_map(line).collect();
+    if lines.is_empty() { lines } else { lines + "--retry ITEM sends a parked message again\n" }
+}
+
+pub(super) fn retry_confirmation(item: &Item) -> String {
+    format!("the {} is pending again; if it fails, it is parked with a new id\n", kind(item))
 }
 
 fn row(item: &Item) -> [String; 5] {
@@ -44,7 +58,7 @@ pub(super) fn confirmation(Dropped { item, fork, .. }: &Dropped) -> String {
             "the {kind} is marked as cancelled; its result handler gets a failure, unless the receiver has already handled it\n"
         ),
         (ItemKind::Message, None) => format!(
-            "the {kind} is marked as cancelled; it becomes a dead letter, unless the receiver has already applied it\n"
+            "the {kind} is marked as cancelled; it is discarded, unless the receiver has already applied it\n"
         ),
         _ => format!("dropped the {kind}; no handler runs\n"),
     }];
@@ -53,6 +67,7 @@ pub(super) fn confirmation(Dropped { item, fork, .. }: &Dropped) -> String {
     for (label, text) in [
         ("handler", item.name.as_deref().map(printable)),
         ("value", Some(printable_json(item.value.get()))),
+        ("error", item.error.as_deref().map(printable)),
         ("result handler", item.result_handler.as_deref().map(printable)),
         ("result handler's value", handler_value.map(|value| printable_json(value.get()))),
     ] {

@@ -77,6 +77,10 @@ pub(crate) struct StateArgs {
     #[arg(long, value_name = "ITEM", value_parser = items::parse_id)]
     #[arg(conflicts_with_all = ["choose", "set", "bare", "items"])]
     drop: Option<String>,
+    /// Sends a parked message again that --items lists
+    #[arg(long, value_name = "ITEM", value_parser = items::parse_id)]
+    #[arg(conflicts_with_all = ["choose", "set", "bare", "items", "drop"])]
+    retry: Option<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -101,6 +105,13 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
         let path = format!("{child}/items/{item}");
         let dropped = request(&client, Method::DELETE, &path, None).await?;
         client.show(&dropped, items::confirmation)?;
+        return Ok(Answered::Done);
+    }
+
+    if let Some(item) = &args.retry {
+        let path = format!("{child}/items/{item}/retry");
+        let retried = request(&client, Method::POST, &path, None).await?;
+        client.show(&retried, items::retry_confirmation)?;
         return Ok(Answered::Done);
     }
 

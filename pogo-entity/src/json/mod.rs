@@ -6,6 +6,7 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use pogo_core::json::fields::UnknownFields;
 use serde::Deserialize;
 use serde_json::{
     Value,
@@ -98,41 +99,12 @@ pub(crate) fn canonical(json: &RawValue) -> serde_json::Result<String> {
     }
 }
 
-/// Returns the names of the fields that have a value in `stored` and are missing from `written`.
-///
-/// Fields are counted by name, because a set may list its elements in another order.
-pub(crate) fn dropped_fields(stored: &str, written: &str) -> Vec<String> {
-    if stored == written {
-        return Vec::new();
-    }
-    let [Ok(stored), Ok(written)] = [stored, written].map(serde_json::from_str::<Value>) else {
-        return Vec::new();
-    };
-    let mut remaining = BTreeMap::<&str, usize>::new();
-    visit_fields(&written, &mut |name| {
-        *remaining.entry(name).or_default() += 1;
-        true
-    });
-    let mut dropped = Vec::new();
-    visit_fields(&stored, &mut |name| {
-        let is_kept = remaining.get_mut(name).filter(|it| **it > 0).map(|it| *it -= 1).is_some();
-        if !is_kept {
-            dropped.push(name.to_owned());
-        }
-        // The keys of a dropped map are data, which must not reach the log.
-        is_kept
-    });
-    dropped
-}
-
-/// Calls `visit` for each field that is not `null`, and enters its value if that returns `true`.
-fn visit_fields<'a>(value: &'a Value, visit: &mut impl FnMut(&'a str) -> bool) {
-    for element in value.as_array().into_iter().flatten() {
-        visit_fields(element, visit);
-    }
-    for (name, field) in value.as_object().into_iter().flatten() {
-        if !field.is_null() && visit(name) {
-            visit_fields(field, visit);
-        }
-    }
+/// Returns the name of a field that has a value in `json`, and that `value` has not received from it.
+pub(crate) fn ignored_field<T: Json>(
+    json: &RawValue,
+    value: &T,
+    removed: &[&str],
+) -> Option<String> {
+    let unknown = UnknownFields::of(json.get(), value)?.without(removed)?;
+    unknown.fields().find(|it| !it.is_null()).map(|it| it.name.clone())
 }

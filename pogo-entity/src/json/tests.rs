@@ -119,10 +119,3 @@ fn canonical_form_is_sorted_and_keeps_every_digit() {
         );
     }
 }
-
-#[test]
-fn dropped_fields_are_named_without_their_contents() {
-    let stored = r#"{"lines":[{"n":1,"tax":2}],"tokens":{"secret":1},"unset":null}"#;
-    assert_eq!(dropped_fields(stored, r#"{"lines":[{"n":1}],"added":0}"#), ["tax", "tokens"]);
-    assert!(dropped_fields(r#"[{"a":1},{"b":2}]"#, r#"[{"b":2},{"a":1}]"#).is_empty());
-}

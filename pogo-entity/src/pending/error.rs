@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use pogo_core::id::ChildId;
 
-/// Why the items of an entity were not listed, or why one was not dropped.
+/// Why the items of an entity were not listed, or why one was not dropped or retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ItemError {
@@ -16,7 +16,9 @@ pub enum ItemError {
         id: ChildId,
     },
     /// The entity has no such item.
-    #[error("{id:?} has no item {item:?}: the id is wrong, or it was delivered or dropped")]
+    #[error(
+        "{id:?} has no item {item:?}: the id is wrong, or it was delivered, dropped or retried"
+    )]
     #[non_exhaustive]
     NoItem {
         /// The entity's id.
@@ -24,8 +26,8 @@ pub enum ItemError {
         /// The id that was requested.
         item: String,
     },
-    /// The item cannot be dropped now. Nothing has changed.
-    #[error("the item of {id:?} was not dropped: {reason}")]
+    /// The item cannot be dropped or retried now. Nothing has changed.
+    #[error("the item of {id:?} is unchanged: {reason}")]
     #[non_exhaustive]
     Refused {
         /// The entity's id.
@@ -42,8 +44,10 @@ pub enum ItemError {
         /// The cause.
         reason: String,
     },
-    /// The item may or may not have been dropped.
-    #[error("the item of {id:?} may have been dropped: {reason}; it is safe to try again")]
+    /// The item may or may not have been dropped or retried.
+    #[error(
+        "the item of {id:?} may have been dropped or retried: {reason}; it is safe to try again"
+    )]
     #[non_exhaustive]
     Unknown {
         /// The entity's id.

@@ -1,4 +1,4 @@
-//! Finds the items in a checkpoint, and drops one from it.
+//! Finds the items in a checkpoint, and drops or retries one.
 
 use std::{fmt, sync::Arc};
 
@@ -42,6 +42,8 @@ pub struct Item {
     pub started_at_ms: Option<u64>,
     /// Whether the message has been cancelled, and waits for its receiver's decision.
     pub is_cancelled: bool,
+    /// Why a parked message has failed. This is the start of the JSON of its [`DeliveryError`](crate::DeliveryError).
+    pub error: Option<String>,
 }
 
 /// The kind of an [`Item`], which decides what [`drop_item`](super::drop_item) does.
@@ -63,6 +65,9 @@ pub enum ItemKind {
     /// If they are dropped, a sender that still exists can repeat those messages. If the [sender](Item::sender) is known,
     /// that is checked first.
     UnconfirmedResults,
+    /// A message that has failed, and has no result handler. It has not been applied. [`retry_item`](super::retry_item) sends it
+    /// again, and dropping it deletes it.
+    ParkedMessage,
 }
 
 impl fmt::Display for ItemKind {
@@ -71,6 +76,7 @@ impl fmt::Display for ItemKind {
             Self::Message => "message",
             Self::Effect => "effect",
             Self::ParkedResult => "parked result",
+            Self::ParkedMessage => "parked message",
             Self::UnconfirmedResults => "unconfirmed results",
         })
     }
@@ -82,7 +88,7 @@ impl fmt::Display for ItemKind {
 pub(crate) enum Place {
     /// A channel, and a position that counts from its creation.
     Message(UniqueId, u64),
-    /// The channel of an effect or a parked result.
+    /// The channel of an effect or a parked item.
     Effect(UniqueId),
     /// The row of a sender's channel.
     Inbox(UniqueId),
@@ -125,9 +131,30 @@ impl Contents {
         }
         Ok(true)
     }
+
+    /// Appends a parked message to the channel of its receiver. Returns `false` if there is no such message.
+    pub(crate) fn retry_item(
+        &mut self,
+        place: Place,
+        new_id: impl FnOnce() -> UniqueId,
+    ) -> Result<bool, Failure> {
+        let Place::Effect(channel) = place else { return Ok(false) };
+        let Some((item, parked)) = self.outbox.route(channel).and_then(Route::parked_message)
+        else {
+            return Ok(false);
+        };
+        let message = item.with_args(parked.args);
+
+        // The limits of the outbox do not apply, because parked messages may be what fills it.
+        self.reserve(parked.to.route_bytes())?;
+        self.outbox.remove(channel);
+        self.outbox.push(parked.to, message, new_id);
+        Ok(true)
+    }
 }
 
-fn items_of_route(Route { to, channel }: &Route) -> impl Iterator<Item = (Place, Item)> {
+fn items_of_route(route: &Route) -> impl Iterator<Item = (Place, Item)> {
+    let Route { to, channel } = route;
     channel.items().iter().zip(channel.settled()..).map(move |(stored, position)| {
         let own_channel = Place::Effect(channel.id());
         let (kind, place, receiver) = match to {
@@ -137,7 +164,7 @@ fn items_of_route(Route { to, channel }: &Route) -> impl Iterator<Item = (Place,
             Target::Effect(_) if to.is_parked() => (ItemKind::ParkedResult, own_channel, None),
             Target::Effect(_) => (ItemKind::Effect, own_channel, None),
         };
-        let item = Item {
+        let mut item = Item {
             id: place.to_string(),
             kind,
             name: Some(stored.name.to_string()),
@@ -148,7 +175,15 @@ fn items_of_route(Route { to, channel }: &Route) -> impl Iterator<Item = (Place,
             result_handler_value: stored.then.as_ref().and_then(|it| it.context.clone()),
             started_at_ms: stored.since.map(Time::as_millis),
             is_cancelled: stored.is_cancelled,
+            error: None,
         };
+
+        if let Some((_, parked)) = route.parked_message() {
+            item.kind = ItemKind::ParkedMessage;
+            item.receiver = parked.to.receiver().cloned();
+            item.value = parked.args;
+            item.error = Some(parked.error);
+        }
         (place, item)
     })
 }
@@ -166,6 +201,7 @@ fn item_of_row(channel: UniqueId, row: &Row<Raw>) -> (Place, Item) {
         result_handler_value: None,
         started_at_ms: None,
         is_cancelled: false,
+        error: None,
     };
     (place, item)
 }

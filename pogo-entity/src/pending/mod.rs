@@ -1,6 +1,6 @@
-//! Lets an operator list the pending items of an entity, and drop or cancel one.
+//! Lets an operator list the pending items of an entity, and drop, cancel or retry one.
 //!
-//! These functions need no entity type. `pogo state ID --items` and `pogo state ID --drop ITEM` call them.
+//! These functions need no entity type. The options `--items`, `--drop` and `--retry` of `pogo state` call them.
 //!
 //! ```
 //! # mod pogo { pub use pogo_entity as entity; }
@@ -85,14 +85,55 @@ pub async fn drop_item<B>(
     item: &str,
 ) -> Result<Dropped, ItemError> {
     let member = internal::detached(member);
-    let found = read(&member, id).await?.items().find(|(_, it)| it.id == item);
-    let (place, item) = found.ok_or_else(|| ItemError::no_item(id, item))?;
+    let (place, item) = find(&member, id, item).await?;
     if let (Place::Inbox(channel), Some(sender)) = (place, &item.sender) {
         check_sender_is_gone(&member, id, sender, channel).await?;
     }
-    let fork = request_drop(&member, id, place).await?;
+    let fork = match request(&member, id, place, Relayed::Drop).await? {
+        Reached::Running => None,
+        Reached::Paused => drop_while_paused(&member, id, place).await?,
+    };
     tracing::info!(target: LOG, entity = %Escaped(id), item = item.id, kind = %item.kind, "an operator has dropped or cancelled an item");
     Ok(Dropped { item, fork })
+}
+
+/// Sends the [parked message](ItemKind::ParkedMessage) with the [id](Item::id) `item` again, and returns it.
+///
+/// The message follows the other messages to its receiver, and gets a new id. If it fails again, it is parked again.
+///
+/// # Errors
+/// Returns [`ItemError::Refused`] if the item is not a parked message, or if the entity is paused. After
+/// [`ItemError::Unknown`], the message may have been sent. Repeating the call is safe, and sends it at most once.
+///
+/// # Cancel safety
+/// If the future is dropped, the message may or may not be sent.
+pub async fn retry_item<B>(
+    member: &Supervisor<B>,
+    id: &ChildId,
+    item: &str,
+) -> Result<Item, ItemError> {
+    let member = internal::detached(member);
+    let (place, item) = find(&member, id, item).await?;
+    if item.kind != ItemKind::ParkedMessage {
+        return Err(ItemError::refused(id, "only a parked message needs an operator's retry"));
+    }
+
+    match request(&member, id, place, Relayed::Retry).await? {
+        Reached::Running => {
+            tracing::info!(target: LOG, entity = %Escaped(id), item = item.id, "an operator has retried a parked message");
+            Ok(item)
+        }
+        Reached::Paused => Err(ItemError::refused(id, "a paused entity sends nothing: resume it")),
+    }
+}
+
+async fn find(
+    member: &Supervisor<()>,
+    id: &ChildId,
+    item: &str,
+) -> Result<(Place, Item), ItemError> {
+    let found = read(member, id).await?.items().find(|(_, it)| it.id == item);
+    found.ok_or_else(|| ItemError::no_item(id, item))
 }
 
 async fn read(member: &Supervisor<()>, id: &ChildId) -> Result<Contents, ItemError> {
@@ -128,23 +169,31 @@ async fn check_sender_is_gone(
     }
 }
 
-/// Returns the name of the fork, if the entity is paused.
-async fn request_drop(
+/// The entity that a request has reached.
+enum Reached {
+    /// It has stored the change.
+    Running,
+    /// Nothing has changed.
+    Paused,
+}
+
+async fn request(
     member: &Supervisor<()>,
     id: &ChildId,
     place: Place,
-) -> Result<Option<String>, ItemError> {
-    let request = to_raw_value(&Request::relayed(Relayed::Drop(place)))
+    action: fn(Place) -> Relayed,
+) -> Result<Reached, ItemError> {
+    let request = to_raw_value(&Request::relayed(action(place)))
         .map_err(|error| ItemError::refused(id, error))?;
     let reply = match member.call_json(id, &request, TIMEOUT).await {
         Ok(replied) => replied.reply,
-        Err(CallError::Paused { .. }) => return drop_while_paused(member, id, place).await,
+        Err(CallError::Paused { .. }) => return Ok(Reached::Paused),
         Err(CallError::NotFound { id }) => return Err(ItemError::NotFound { id }),
         Err(error) if error.may_have_run() => return Err(ItemError::unknown(id, error)),
         Err(error) => return Err(ItemError::unavailable(id, error)),
     };
     match crate::json::decode(&reply) {
-        Ok(Response::Ok(_)) => Ok(None),
+        Ok(Response::Ok(_)) => Ok(Reached::Running),
         Ok(Response::Missing) => Err(ItemError::no_item(id, place)),
         Ok(Response::NotApplied(failure)) => Err(ItemError::refused(id, failure.reason)),
         Ok(other) => Err(ItemError::unknown(id, other.into_failure().reason)),
@@ -152,6 +201,7 @@ async fn request_drop(
     }
 }
 
+/// Returns the name of the fork that retains the old checkpoint.
 async fn drop_while_paused(
     member: &Supervisor<()>,
     id: &ChildId,

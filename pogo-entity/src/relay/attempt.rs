@@ -35,6 +35,7 @@ const BATCH_MESSAGES: usize = 64;
 const FIRST_MESSAGE_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_MESSAGE_RETRY: Duration = Duration::from_secs(10);
 const FIRST_EFFECT_RETRY: Duration = Duration::from_secs(1);
+const PARKED_REASON: &str = "a message has failed and is parked: list it with `pogo state ID --items`, and then use `--retry` or `--drop`";
 
 /// Returns the position after the messages that one attempt carries.
 pub(super) fn batch_end(Route { channel, .. }: &Route) -> u64 {
@@ -106,6 +107,8 @@ impl Attempt {
             Target::Effect(_) if report.is_parked => {
                 self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
             }
+            // Its failing attempts keep the problem reported, also after a move or an eviction.
+            Target::Effect(_) if self.route.to.is_parked_message() => Err(PARKED_REASON.to_owned()),
             Target::Effect(name) => self.attempt_effect(name, &mut report).await,
         };
         if let Err(reason) = result {

@@ -25,10 +25,11 @@ use tokio::{sync::Notify, time::Instant};
 
 use self::attempt::{Attempt, batch_end, retry_delay};
 use crate::{
+    Cause,
     error::Failure,
     json::Raw,
     kind::{EntityChild, Kind},
-    outbox::{Outbox, Route},
+    outbox::{Outbox, Route, Target},
     protocol::channel::{Generation, UniqueId},
 };
 
@@ -38,6 +39,8 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// How often the handler of a message may fail, for example with a panic, before that becomes the message's result.
 const HANDLER_ATTEMPTS: u32 = 8;
+/// The same for a message without a result handler, which would then be parked. These attempts take about an hour.
+const ATTEMPTS_BEFORE_PARKING: u32 = 360;
 
 /// The outcome of one attempt.
 pub(crate) struct Report {
@@ -120,6 +123,8 @@ struct Progress {
     /// The latest attempt, if the entity may leave the memory until then.
     retry: Option<OutboxRetry>,
     handler_failures: u32,
+    /// Whether the latest of them was a full outbox. The receiver may be waiting for this entity's outbox too.
+    may_be_deadlocked: bool,
     /// The attempt whose report the loop has not handled yet.
     in_flight: Option<AbortHandle>,
     /// The number of cancelled messages in the stored channel.
@@ -153,12 +158,21 @@ impl Progress {
             attempts: 0,
             retry: None,
             handler_failures: 0,
+            may_be_deadlocked: false,
             in_flight: None,
             cancellations: 0,
             generation,
             suspect_until,
             problem: None,
         }
+    }
+
+    /// Returns whether another failure of the next message's handler should become its result.
+    fn is_last_attempt(&self, route: &Route) -> bool {
+        let has_result_handler = route.channel.items().front().is_some_and(|it| it.then.is_some());
+        let gives_up_early = has_result_handler || self.may_be_deadlocked;
+        let attempts = if gives_up_early { HANDLER_ATTEMPTS } else { ATTEMPTS_BEFORE_PARKING };
+        self.handler_failures >= attempts - 1
     }
 
     /// Ends the attempt in flight, which has an outdated copy of the channel. The next one begins without a delay.
@@ -195,14 +209,14 @@ impl Relay {
         }
     }
 
-    /// Starts an attempt for each stored channel that has none, unless the draft is already a step further. Only the oldest
-    /// effects get one.
+    /// Starts an attempt for each stored channel that has none, unless the draft is already a step further. An effect
+    /// may have to wait for earlier ones.
     pub(crate) fn dispatch(&mut self, stored: &Outbox, draft: &Outbox) {
         let is_inherited = !mem::replace(&mut self.has_dispatched, true);
         let mut earlier = mem::take(&mut self.channels);
         let drafted: BTreeMap<_, _> =
             draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
-        for route in stored.active_routes(self.kind.settings().effect_concurrency) {
+        for route in active_routes(&*self.kind, stored) {
             let id = route.channel.id();
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {
@@ -267,7 +281,7 @@ impl Relay {
             generation: progress.generation,
             suspect_until: progress.suspect_until,
             delay,
-            is_last: progress.handler_failures >= HANDLER_ATTEMPTS - 1,
+            is_last: progress.is_last_attempt(route),
         };
         progress.attempts = progress.attempts.saturating_add(1);
         let (handle, interruption) = AbortHandle::new_pair();
@@ -277,14 +291,19 @@ impl Relay {
     }
 
     /// Ends an attempt whose results the loop has handled. Returns its problem if the channel has failed for some time.
-    pub(crate) fn finish(&mut self, report: &Report, to: impl std::fmt::Display) -> Option<&str> {
+    pub(crate) fn finish(&mut self, report: &Report, to: &Target) -> Option<&str> {
         let progress = self.channels.get_mut(&report.channel)?;
         let failure = report.failure.as_ref().filter(|_| report.results.is_empty());
         progress.in_flight = None;
         progress.generation = report.generation;
         progress.suspect_until = report.lost_until.unwrap_or(progress.suspect_until);
-        progress.handler_failures += u32::from(failure.is_some_and(|it| !it.is_retryable));
-        let lasting = failure.filter(|_| progress.since.elapsed() >= UNHEALTHY_AFTER);
+        if let Some(failure) = failure.filter(|it| !it.is_retryable) {
+            progress.handler_failures += 1;
+            progress.may_be_deadlocked = failure.cause == Cause::OutboxFull;
+        }
+
+        let is_lasting = to.is_parked_message() || progress.since.elapsed() >= UNHEALTHY_AFTER;
+        let lasting = failure.filter(|_| is_lasting);
         progress.problem = lasting.map(|it| format!("its outbox waits for {to}: {}", it.reason));
         progress.problem.as_deref()
     }
@@ -298,4 +317,8 @@ impl Relay {
     pub(crate) fn problem(&self) -> Option<&str> {
         self.channels.values().find_map(|it| it.problem.as_deref())
     }
+}
+
+fn active_routes<'a>(kind: &'a dyn Kind, outbox: &'a Outbox) -> impl Iterator<Item = &'a Route> {
+    outbox.active_routes(kind.settings().effect_concurrency, &kind.table().unordered_effects)
 }

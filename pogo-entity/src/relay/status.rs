@@ -7,7 +7,7 @@ use pogo_core::{
     time::WallTime,
 };
 
-use super::{Progress, Relay, Step};
+use super::{Progress, Relay, Step, active_routes};
 use crate::{
     outbox::{Outbox, Route},
     time::Time,
@@ -52,7 +52,7 @@ impl Relay {
         };
 
         let routes = outbox.routes();
-        let retries = outbox.active_routes(self.kind.settings().effect_concurrency).map(retry_of);
+        let retries = active_routes(&*self.kind, outbox).map(retry_of);
         OutboxStatus {
             has_only_effects: !routes.is_empty() && routes.iter().all(|route| route.to.is_effect()),
             retry: retries.reduce(combine).flatten(),

@@ -49,7 +49,7 @@ impl Runner<'_> {
         let now = self.now();
         // A rejected write may have expired the draft's replies without storing that.
         if self.commits.stored.is_purge_due(now) {
-            self.commits.draft.expire(now);
+            self.expire_records(now);
             self.commits.mark_dirty(Origin::Entity);
         }
         self.commits.replace_alarm().await
@@ -61,8 +61,9 @@ impl Runner<'_> {
 
     async fn take_alarm_turn(&mut self) -> Result<(), Failure> {
         let now = self.now();
-        self.commits.draft.expire(now);
+        self.expire_records(now);
         let instance = self.begin_turn(None);
+        let previous = self.previous();
         let span = tracing::info_span!(target: LOG, "alarm", entity = %pogo_core::invisible::Escaped(self.child.id()));
         let turn = async move {
             let mut instance = instance()?;
@@ -70,7 +71,7 @@ impl Runner<'_> {
                 .alarm()
                 .await
                 .map_err(|it| Failure::temporary(Cause::Other, it.to_string()))?;
-            Next::of(instance)
+            Next::of(instance, previous)
         };
         let limit = self.settings.alarm_timeout.unwrap_or(Duration::MAX);
         let next = contain(self.child, "alarm", limit, turn).instrument(span).await?;

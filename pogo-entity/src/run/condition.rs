@@ -152,6 +152,9 @@ const fn explain(cause: Cause) -> Option<&'static str> {
         Cause::Busy => {
             "its inbox is full of results that paused or stopped senders have not confirmed"
         }
+        Cause::UnknownField => {
+            "it would lose a field that another release has stored; the caller's error names it"
+        }
         Cause::Other
         | Cause::Unavailable
         | Cause::Interrupted

@@ -69,6 +69,10 @@ impl Runner<'_> {
             self.on_drop(*place, to);
             return Ok(());
         }
+        if let Relayed::Retry(place) = relayed {
+            self.on_retry(*place, to);
+            return Ok(());
+        }
         if let Err(refusal) = self.gate_confirmation(relayed).await? {
             to.send(Response::NotApplied(refusal));
             return Ok(());
@@ -99,7 +103,7 @@ impl Runner<'_> {
             senders.note_batch(batch);
         }
         let now = self.now();
-        self.commits.draft.expire(now);
+        self.expire_records(now);
         if admission.has_forgotten {
             self.commits.mark_dirty(Origin::Entity);
         }

@@ -33,7 +33,6 @@ use self::{
 use crate::{
     Response, Stored,
     commits::{Commits, Origin},
-    json::dropped_fields,
     kind::{EntityChild, Instance, Kind, Settings},
     meter::Meter,
     protocol::channel::UniqueId,
@@ -58,6 +57,8 @@ struct Runner<'a> {
     commits: Commits,
     /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
     decoded: Option<Box<dyn Instance>>,
+    /// Whether the inherited state had fields that this release does not know.
+    has_unknown_fields: bool,
     ids: Ids,
     /// `None` until a sender contacts this run.
     senders: Option<Box<Senders>>,
@@ -97,7 +98,6 @@ pub(crate) fn start(
 async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit {
     let mut runner = Box::pin(Runner::load(&kind, &child, stored)).await?;
     runner.check_spec();
-    runner.check_fields();
     runner.date_effects();
     runner.publish_condition();
 
@@ -136,6 +136,9 @@ impl<'a> Runner<'a> {
         }
         stored.contents.tickets.open(child.now().into());
         let settings = kind.settings();
+        for field in &stored.unknown_fields {
+            kind.warnings().unknown_field(settings.kind, child.id(), field);
+        }
         let relay = Relay::new(Arc::clone(kind), child.clone());
         let labels = kind.table().labels().into_iter();
         let meter = Meter::new(internal::meter_entity(
@@ -150,6 +153,7 @@ impl<'a> Runner<'a> {
             child,
             commits: Commits::new(child.clone(), settings, stored.contents, wake, relay, meter),
             decoded: None,
+            has_unknown_fields: !stored.unknown_fields.is_empty(),
             ids: Ids { issued: 0 },
             senders: None,
             condition: Condition::new(),
@@ -172,16 +176,6 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Decodes the state for the first turn, and warns about stored fields that a write would drop.
-    fn check_fields(&mut self) {
-        let Some(stored) = &self.commits.stored.state else { return };
-        self.decoded = turn::load(self.kind, self.child, Some(stored)).ok();
-        let Some(Ok(written)) = self.decoded.as_ref().map(|it| it.to_json()) else { return };
-        for field in dropped_fields(stored.get(), written.get()) {
-            self.kind.warnings().dropped_field(self.settings.kind, self.child.id(), &field);
-        }
-    }
-
     /// Starts the age of the effects that have no start time. That time is stored at once, or each move would reset it.
     fn date_effects(&mut self) {
         let now = self.now();
@@ -199,6 +193,11 @@ impl<'a> Runner<'a> {
 
     fn now(&self) -> Time {
         self.child.now().into()
+    }
+
+    /// Removes the expired keys and tickets from the draft.
+    fn expire_records(&mut self, now: Time) {
+        self.commits.draft.expire(now, self.settings.key_lifetime);
     }
 
     async fn serve(&mut self) -> Exit {

@@ -104,7 +104,7 @@ impl Runner<'_> {
         time_left: Duration,
     ) -> Result<(Response, Basis), ChildError> {
         let now = self.now();
-        self.commits.draft.expire(now);
+        self.expire_records(now);
         let response = if let Some(key) = &request.key {
             let key = Key::new(key, request.name(), &request.args);
             let mut keys = spellings(key, request);
@@ -122,11 +122,12 @@ impl Runner<'_> {
 
     /// Returns the response for a key that has been used, and renews its lifetime.
     fn repeat_key(&mut self, key: Key, now: Time) -> Option<(Response, Basis)> {
-        let drafted = self.commits.draft.keys.repeat(key, now)?;
+        let drafted = self.commits.draft.keys.repeat(key, Time::ZERO)?;
         if self.commits.draft.keys.renew(key, now.after(self.settings.key_lifetime)) {
             self.commits.mark_dirty(Origin::Entity);
         }
-        // A key that is stored does not depend on the draft, which may still be refused.
+        // A key that is stored does not depend on the draft, which may still be refused. The draft may have replaced an
+        // extended one.
         let stored = self.commits.stored.keys.repeat(key, now);
         Some(stored.map_or((drafted, Basis::Draft), |it| (it, Basis::Stored)))
     }
@@ -143,8 +144,10 @@ impl Runner<'_> {
         if let Some(nonce) = spellings(key, request).find_map(challenge) {
             return Ok(Response::Resend(nonce));
         }
-        if draft.keys.len() >= self.settings.max_keys {
-            return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
+        while self.commits.draft.keys.len() >= self.settings.max_keys {
+            if !self.commits.draft.keys.forget_extended() {
+                return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
+            }
         }
         let result =
             match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
@@ -164,11 +167,13 @@ impl Runner<'_> {
         // Waiting would not help a reply that exceeds the limit by itself.
         let reply = Some(reply).filter(|it| keys::ENTRY_BYTES + it.get().len() <= limit);
         let added = keys::ENTRY_BYTES + reply.map_or(0, |it| it.get().len());
+        self.commits.draft.keys.shrink_to(limit.saturating_sub(added));
         if self.commits.draft.keys.bytes() + added > limit {
             return Err(self.keys_full("make the state and the replies smaller"));
         }
-        self.apply_request(next, added)?;
+
         let expiry = self.now().after(self.settings.key_lifetime);
+        self.apply_request(next, added)?;
         self.commits.draft.keys.insert(key, expiry, reply.cloned());
         Ok(())
     }

@@ -4,7 +4,7 @@ use pogo_core::runtime::{
     ChildError, Exit,
     internal::{self, entity_metrics::TurnOutcome},
 };
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::{
@@ -18,16 +18,19 @@ use crate::{
     error::Failure,
     json::Raw,
     meter::Stopwatch,
-    outbox::{Item, ResultHandler, Target},
+    outbox::{Item, ParkedMessage, ResultHandler, Target},
     relay::{CALL_TIMEOUT, Report},
     trace::Caller,
 };
+
+/// How much of its error a parked message keeps.
+const ERROR_CHARS: usize = 500;
 
 impl Runner<'_> {
     /// Stores what an attempt has achieved, and lets the relay make the next one.
     pub(super) async fn on_report(&mut self, mut report: Report) -> Exit {
         let now = self.now();
-        self.commits.draft.expire(now);
+        self.expire_records(now);
         if let Some(effect) = report.effect {
             self.commits.meter.count_effect(effect, report.failure.as_ref());
         }
@@ -44,7 +47,8 @@ impl Runner<'_> {
             report.results.clear();
             report.failure = Some(failure);
         }
-        if let Some(reason) = self.commits.relay.finish(&report, to)
+        if let Some(reason) = self.commits.relay.finish(&report, &to)
+            && !to.is_parked_message()
             && self.kind.warnings().may_log_retry(now)
         {
             tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, "a delivery failed and will be retried");
@@ -74,13 +78,14 @@ impl Runner<'_> {
                 if let Err(Failure { cause, reason, .. }) = applied {
                     // A refused write has reset the draft, which is not the fault of this handler.
                     let is_reset = matches!(cause, Cause::StoreRefused | Cause::Unavailable);
-                    if is_reset || to.is_parked() || !self.park(&item, result) {
+                    let parked = item.with_args(Raw::clone(result));
+                    if is_reset || to.is_parked() || !self.park(&item, Target::PARKED, parked) {
                         let reason = format!("its result handler {:?} fails: {reason}", then.name);
                         return Ok(Err(Failure::temporary(cause, reason)));
                     }
                 }
-            } else {
-                self.report_if_failed(&item, to, result);
+            } else if let Err(failure) = self.park_if_failed(&item, to, result) {
+                return Ok(Err(failure));
             }
             self.commits.draft.outbox.settle(report.channel);
             self.commits.mark_dirty(Origin::Entity);
@@ -91,18 +96,13 @@ impl Runner<'_> {
         Ok(Ok(()))
     }
 
-    /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
-    fn park(&mut self, item: &Item, result: &Raw) -> bool {
+    /// Stores `parked` in place of `item`, so that the channel of that can continue. Returns whether there was room.
+    fn park(&mut self, item: &Item, place: Target, parked: Item) -> bool {
         let draft = &mut *self.commits.draft;
-        let parked = Item {
-            then: item.then.clone(),
-            trace: item.trace.clone(),
-            ..Item::new(item.name.clone(), Raw::clone(result))
-        };
         let added = draft.outbox.check_parking(&parked, item.bytes());
         let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
         if fits {
-            draft.outbox.push(Target::PARKED, parked, || self.ids.issue(self.child));
+            draft.outbox.push(place, parked, || self.ids.issue(self.child));
         }
         fits
     }
@@ -127,14 +127,29 @@ impl Runner<'_> {
         })
     }
 
-    fn report_if_failed(&self, item: &Item, to: &Target, result: &RawValue) {
-        if let Ok(Err(error)) = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get())
-            && matches!(to, Target::Entity { .. })
-        {
-            internal::report_dead_letter(
-                self.child,
-                format!("{:?} to {to}: {:.500}", item.name, error.get()),
-            );
+    /// Parks a message without a result handler if it has failed, unless an operator has cancelled it.
+    fn park_if_failed(
+        &mut self,
+        item: &Item,
+        to: &Target,
+        result: &RawValue,
+    ) -> Result<(), Failure> {
+        let result = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get());
+        let (Ok(Err(error)), Target::Entity { .. }) = (result, to) else { return Ok(()) };
+        let error: String = error.get().chars().take(ERROR_CHARS).collect();
+        let outcome = if item.is_cancelled { "was cancelled" } else { "is parked" };
+        let reason = format!("{:?} to {to} {outcome}: {error}", item.name);
+
+        if !item.is_cancelled {
+            let message = ParkedMessage { to: to.clone(), args: Raw::clone(&item.args), error };
+            let parked =
+                item.with_args(to_raw_value(&message).map_err(Failure::invalid_value)?.into());
+            if !self.park(item, Target::PARKED_MESSAGE, parked) {
+                let reason = "a message has failed, and the outbox has no room to park it: retry or drop its parked items";
+                return Err(Failure::temporary(Cause::OutboxFull, reason));
+            }
         }
+        internal::report_dead_letter(self.child, reason);
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{mem, pin::pin, sync::Arc, time::Duration};
 
-use pogo_core::runtime::ChildError;
+use pogo_core::{json::fields::UnknownFields, runtime::ChildError};
 use serde_json::value::RawValue;
 
 use super::{Runner, containment::contain};
@@ -10,8 +10,9 @@ use crate::{
     Cause, Response,
     context::{Changes, Host, Scope},
     error::Failure,
+    fields::FieldNotes,
     json::Raw,
-    kind::{EntityChild, Instance, Kind},
+    kind::{EntityChild, Instance, Kind, Settings},
     table::Handler,
     time::Time,
     trace::Caller,
@@ -21,16 +22,37 @@ use crate::{
 pub(super) struct Next {
     /// The JSON of the state and the copy that the next turn uses, or `None` after a deletion.
     state: Option<(Raw, Box<dyn Instance>)>,
+    fields: Option<FieldNotes>,
     changes: Changes,
+}
+
+/// The state that a turn has begun with, as far as its result depends on that.
+pub(super) struct Previous {
+    settings: &'static Settings,
+    /// `None` if the state has no unknown fields.
+    state: Option<Box<(Raw, Option<FieldNotes>)>>,
 }
 
 impl Next {
     /// Encodes the state. This runs the application's code, so it may panic.
-    pub(super) fn of(mut instance: Box<dyn Instance>) -> Result<Self, Failure> {
+    pub(super) fn of(
+        mut instance: Box<dyn Instance>,
+        Previous { settings, state }: Previous,
+    ) -> Result<Self, Failure> {
         let changes = mem::take(instance.changes());
-        let state =
-            if changes.is_deleted { None } else { Some((instance.round_trip()?, instance)) };
-        Ok(Self { state, changes })
+        if changes.is_deleted {
+            return Ok(Self { state: None, fields: None, changes });
+        }
+
+        let mut json = instance.round_trip()?;
+        let mut fields = FieldNotes::new(settings.removed_fields);
+        if let Some((old, notes)) = state.as_deref()
+            && let Some(unknown) = UnknownFields::find(old.get(), settings.rewrite)
+            && let Some(unknown) = unknown.without(settings.removed_fields)
+        {
+            json = fields.carry(&unknown, notes.as_ref(), &json)?;
+        }
+        Ok(Self { state: Some((json, instance)), fields: Some(fields), changes })
     }
 
     pub(super) fn state_bytes(&self) -> usize {
@@ -89,6 +111,13 @@ impl<'a> Runner<'a> {
         }
     }
 
+    pub(super) fn previous(&self) -> Previous {
+        let draft = &self.commits.draft;
+        let json = draft.state.as_ref().filter(|_| self.has_unknown_fields);
+        let state = json.map(|json| Box::new((Raw::clone(json), draft.fields.clone())));
+        Previous { settings: self.settings, state }
+    }
+
     /// Runs a handler whose call has `time_left`. If a refused write resets the draft meanwhile, the turn fails retryably.
     pub(super) async fn take_turn(
         &mut self,
@@ -104,6 +133,7 @@ impl<'a> Runner<'a> {
         };
         let limit = self.time_limit(time_left);
         let instance = self.begin_turn(self.commits.draft.alarm);
+        let previous = self.previous();
         let Self { child, decoded, commits, .. } = self;
         let span = caller.span(child.id(), handler.name);
         let turn = async move {
@@ -113,7 +143,7 @@ impl<'a> Runner<'a> {
             if !handler.is_write {
                 *decoded = Some(instance);
             } else if let Response::Ok(reply) = response {
-                return Ok(Turn::Changed { reply, next: Next::of(instance)? });
+                return Ok(Turn::Changed { reply, next: Next::of(instance, previous)? });
             }
             Ok(Turn::Unchanged(response))
         };
@@ -123,19 +153,28 @@ impl<'a> Runner<'a> {
 
     /// Makes the changes of a successful turn the draft, unless they do not fit. The caller marks the draft as dirty.
     pub(super) fn apply(&mut self, next: Next, room: Room) -> Result<(), Failure> {
-        let state_bytes = next.state_bytes();
+        let note_bytes = |notes: &Option<FieldNotes>| notes.as_ref().map_or(0, FieldNotes::bytes);
+        let new_notes =
+            note_bytes(&next.fields).saturating_sub(note_bytes(&self.commits.draft.fields));
+        let state_bytes = next.state_bytes() + new_notes;
         let (json, instance) = next.state.unzip();
+        let purge_until = json.is_none().then(|| self.now().after(self.settings.key_lifetime));
+
         let draft = &mut *self.commits.draft;
         let mut items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
+        draft.outbox.group_effects(&mut items);
         let item_bytes = draft.outbox.check_room(&items, room.outbox_reserve)?;
         draft.make_room(state_bytes.saturating_sub(room.removed), room.added + item_bytes)?;
         draft.drop_excess_traces(&mut items, state_bytes, room.added + item_bytes);
         for (to, item) in items {
             draft.outbox.push(to, item, || self.ids.issue(self.child));
         }
+
         draft.alarm = next.changes.alarm.filter(|_| json.is_some());
         draft.purge |= json.is_none();
+        draft.purge_until = purge_until.or(draft.purge_until);
         draft.state = json;
+        draft.fields = next.fields;
         self.decoded = instance;
         Ok(())
     }

@@ -40,6 +40,10 @@ pub(crate) enum Act {
     /// Rejects an overdraft.
     Add(i64),
     Panic,
+    /// Panics while the provider is down.
+    NeedProvider,
+    /// Awaits a write to another purse, with or without a key. Rejects with its error.
+    Call(String, Option<u8>),
     Delete,
     Wait(Duration),
     /// Sets the size of the state.
@@ -114,6 +118,13 @@ impl Purse {
                 Act::Add(cents) if self.balance + cents < 0 => return Err("overdrawn".to_owned()),
                 Act::Add(cents) => self.balance += cents,
                 Act::Panic | Act::All(_) => panic!("boom"),
+                Act::NeedProvider => assert!(!cx.shared().is_down.load(Relaxed), "no provider"),
+                Act::Call(to, key) => {
+                    let other = purse(&to);
+                    let call = other.write(Self::act, Act::Add(1));
+                    let result = if let Some(key) = key { call.key(key) } else { call }.await;
+                    result.map_err(|it| it.to_string())?;
+                }
                 Act::Delete => cx.delete(),
                 Act::Wait(time) => work(time).await,
                 Act::Grow(bytes) => self.padding = "x".repeat(bytes),

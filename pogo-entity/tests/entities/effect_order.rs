@@ -1,4 +1,4 @@
-//! The context of an effect, and the limit on concurrent effects.
+//! The context of an effect, the order of effects, and the limit on concurrent effects.
 
 use std::{
     collections::BTreeSet,
@@ -150,7 +150,64 @@ fn effect_of_release_0_5_gets_a_start_time_that_outlasts_a_restart() {
     assert!(attempts.lock().unwrap().last().unwrap().2 > MINUTE);
 }
 
+/// The effects that have succeeded.
+type Table = Arc<Mutex<Vec<(&'static str, u8)>>>;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Order;
+
+/// Each effect fails for as many minutes as its number says.
+#[pogo::entity(kind = "order", shared = Table)]
+impl Order {
+    fn advance(&mut self, numbers: Vec<u8>, cx: &mut Context<Self>) {
+        for number in numbers {
+            cx.effect(Self::copy, number);
+            cx.effect(Self::mail, number);
+        }
+    }
+
+    async fn copy(table: &Table, number: u8, cx: EffectContext) -> Result<(), String> {
+        record(table, ("copy", number), &cx).await
+    }
+
+    #[handler(unordered)]
+    async fn mail(table: &Table, number: u8, cx: EffectContext) -> Result<(), String> {
+        record(table, ("mail", number), &cx).await
+    }
+}
+
+async fn record(table: &Table, row: (&'static str, u8), cx: &EffectContext) -> Result<(), String> {
+    work(SECOND).await;
+    if cx.age() < MINUTE * row.1.into() {
+        return Err("too early".to_owned());
+    }
+    table.lock().unwrap().push(row);
+    Ok(())
+}
+
+#[test]
+fn effect_waits_for_its_function_in_earlier_writes_unless_that_is_unordered() {
+    let table = Table::default();
+    let shared = Arc::clone(&table);
+    let kinds = move || ChildKinds::default().kind(Order::kind(Arc::clone(&shared)));
+    let mut sim = homes::cluster(BackendKind::Hub, 1, kinds);
+
+    let order = Order::named(&sim.supervisor("m0").unwrap(), "a").unwrap();
+    for numbers in [vec![12, 6], vec![15, 3], vec![0]] {
+        sim.block_on(order.advance(numbers)).unwrap().unwrap();
+    }
+    sim.run_for(MINUTE / 2).unwrap();
+    restart(&mut sim);
+    sim.run_for(MINUTE * 20).unwrap();
+
+    let table = table.lock().unwrap();
+    let of = |name| table.iter().filter(|it| it.0 == name).map(|it| it.1).collect::<Vec<_>>();
+    assert_eq!(of("copy"), [6, 12, 3, 15, 0]);
+    assert_eq!(of("mail"), [0, 3, 6, 12, 15]);
+}
+
 homes::also_in_rows!(
+    effect_waits_for_its_function_in_earlier_writes_unless_that_is_unordered,
     effects_keep_their_order_id_and_age_through_retries_and_a_crash,
     dropped_effect_leaves_its_place_to_the_next,
 );

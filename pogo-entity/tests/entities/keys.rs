@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     bank::{Act, Bank, Purse},
-    fixture::{Account, Cluster, SECOND, Then, not_applied},
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, not_applied},
     homes,
 };
 
@@ -124,7 +124,52 @@ fn largest_state_waits_until_the_keys_have_expired() {
     assert_eq!(bank.act("a", Act::Grow(1_047_900)).unwrap(), "30");
 }
 
+#[test]
+fn key_lasts_a_day_while_there_is_room() {
+    let mut bank = Bank::new();
+    for _ in 0..2 {
+        assert_eq!(bank.act_with(0, "a", Act::Add(1)).unwrap(), "1");
+        bank.restart_all_after(MINUTE * 60 * 23);
+        bank.act("a", Act::Add(0)).unwrap();
+    }
+
+    bank.restart_all_after(MINUTE * 61);
+    assert_eq!(bank.act_with(0, "a", Act::Add(1)).unwrap(), "2");
+}
+
+#[test]
+fn old_keys_lose_their_replies_and_then_their_place() {
+    let mut bank = Bank::new();
+    let large = || Act::All(vec![Act::Add(1), Act::Print(20_000)]);
+    bank.act_with(0, "a", large()).unwrap();
+    bank.run_for(Purse::KEY_LIFETIME);
+    assert_eq!(bank.act_with(0, "a", large()), Err(EntityError::ReplyLost));
+
+    for key in 1..=400 {
+        bank.act_with(key, "a", Act::Add(1)).unwrap();
+    }
+    bank.run_for(Purse::KEY_LIFETIME);
+    assert_eq!(bank.act_with(400, "a", Act::Add(1)).unwrap(), "401");
+    assert!((200..260).contains(&bank.stored("a")["keys"].as_array().unwrap().len()));
+    assert_eq!(bank.act_with(1, "a", Act::Add(1)).unwrap(), "402");
+}
+
+#[test]
+fn handler_can_await_a_write_only_with_a_key() {
+    let mut bank = Bank::new();
+    let error = bank.act("a", Act::Call("b".to_owned(), None)).unwrap_err();
+    assert!(error.to_string().contains("cx.send"), "{error}");
+    assert_eq!(bank.get("b"), None);
+
+    for _ in 0..2 {
+        bank.act("a", Act::Call("b".to_owned(), Some(1))).unwrap();
+    }
+    assert_eq!(bank.balance("b"), 1);
+}
+
 homes::also_in_rows!(
+    key_lasts_a_day_while_there_is_room,
+    handler_can_await_a_write_only_with_a_key,
     repeated_key_returns_the_first_reply_even_after_a_crash,
     key_of_another_request_is_reported_as_used,
     no_key_is_forgotten_before_it_expires,

@@ -19,6 +19,8 @@ mod effects;
 #[cfg(test)]
 mod erasure;
 #[cfg(test)]
+mod evolution;
+#[cfg(test)]
 mod fairness;
 #[cfg(test)]
 mod fixture;
@@ -40,6 +42,8 @@ mod metrics;
 mod mode_changes;
 #[cfg(test)]
 mod overload;
+#[cfg(test)]
+mod parked_messages;
 #[cfg(test)]
 mod parking;
 #[cfg(test)]

@@ -327,7 +327,7 @@ async fn rejection_without_a_result_handler_is_counted() {
         .within(MINUTE)
         .await
         .unwrap();
-    settled_size(&member, "a", 0).await;
+    settled_size(&member, "b", 1).await;
     assert_eq!(member.metrics().await.unwrap().dead_letters, 1);
 }
 

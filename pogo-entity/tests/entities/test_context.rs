@@ -107,3 +107,78 @@ fn alarm_runs_at_its_time_without_a_runtime() {
     futures_util::FutureExt::now_or_never(cx.run_alarm(&mut Session)).unwrap().unwrap();
     assert_eq!((cx.now(), cx.alarm_time(), cx.is_deleted()), (UNIX_EPOCH + MINUTE, None, true));
 }
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Card {
+    failures: u32,
+    rate: f64,
+    #[serde(skip)]
+    cache: u32,
+}
+
+#[pogo::entity(kind = "card")]
+impl Card {
+    fn unlock(&mut self, pin: u32, cx: &mut Context<Self>) -> Result<(), ()> {
+        self.failures += 1;
+        self.cache += 1;
+        cx.set_alarm(MINUTE * pin);
+        cx.send(Self::named(cx.supervisor(), "log").unwrap().count(pin));
+        if pin == 1 { Ok(()) } else { Err(()) }
+    }
+
+    /// Succeeds although its inner call fails, so a member stores the changes of both.
+    async fn unlock_both(&mut self, (first, second): (u32, u32), cx: &mut Context<Self>) -> u32 {
+        std::future::ready(()).await;
+        _ = self.unlock(first, cx);
+        _ = self.unlock(second, cx);
+        self.cache
+    }
+
+    fn count(&mut self, pin: u32) -> Result<(), u32> {
+        self.failures += 1;
+        Err(pin)
+    }
+
+    fn divide(&mut self, _: &Context<Self>) {
+        self.rate /= 0.0;
+    }
+
+    fn close(&mut self, cx: &mut Context<Self>) {
+        cx.delete();
+    }
+
+    fn alarm(&mut self) -> pogo_core::runtime::Exit {
+        self.failures = 0;
+        Err("not now".into())
+    }
+}
+
+#[tokio::test]
+async fn failed_write_leaves_no_trace() {
+    let (mut card, mut cx) = (Card::default(), TestContext::named("a", ()).unwrap());
+    card.unlock(1, &mut cx).unwrap();
+
+    card.unlock(2, &mut cx).unwrap_err();
+    assert_eq!(cx.write(&mut card, async |card, _| card.count(3)).await, Err(3));
+    cx.run_alarm(&mut card).await.unwrap_err();
+
+    assert_eq!(card, Card { failures: 1, ..Card::default() });
+    assert_eq!((cx.alarm_time(), cx.take_outbox().unwrap().len()), (Some(cx.now()), 1));
+}
+
+#[tokio::test]
+async fn only_the_outermost_call_is_a_turn() {
+    let (mut card, mut cx) = (Card::default(), TestContext::named("a", ()).unwrap());
+    assert_eq!(card.unlock_both((1, 2), &mut cx).await, 2);
+    assert_eq!(card, Card { failures: 2, ..Card::default() });
+
+    card.close(&mut cx);
+    card.unlock(1, &mut cx).unwrap();
+    assert_eq!((card.failures, cx.is_deleted()), (1, false));
+}
+
+#[test]
+#[should_panic(expected = "a member would refuse this write")]
+fn state_that_json_would_change_fails_the_test() {
+    Card::default().divide(&TestContext::named("a", ()).unwrap());
+}

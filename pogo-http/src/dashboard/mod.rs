@@ -97,6 +97,7 @@ POST   /v1/children/{id}/state?choose=NAME    continue with a fork, `current` or
 PUT    /v1/children/{id}/state                replace the state, and retain the old one as a fork
 GET    /v1/children/{id}/items                the pending items of an entity (needs full access)
 DELETE /v1/children/{id}/items/{item}         drop an item, or cancel a message
+POST   /v1/children/{id}/items/{item}/retry   send a parked message again
 POST   /v1/children/{id}/restart              restart a child on its current member
 POST   /v1/children/{id}/pause                stop a child and keep its spec and state
 POST   /v1/children/{id}/resume               start a paused child again

@@ -1,10 +1,10 @@
-//! `/v1/children/{id}/items`: lists the pending items of an entity, and drops or cancels one.
+//! `/v1/children/{id}/items`: lists the pending items of an entity, and drops, cancels or retries one.
 
 use axum::{
     Extension, Json, Router,
     extract::{Path, State, rejection::PathRejection},
     http::StatusCode,
-    routing::{delete, get},
+    routing::{delete, get, post},
 };
 use pogo_entity::pending::{self, Dropped, Item, ItemError};
 
@@ -15,6 +15,7 @@ pub(crate) fn routes() -> Router<Interface> {
     Router::new()
         .route("/v1/children/{id}/items", get(list))
         .route("/v1/children/{id}/items/{item}", delete(drop_item))
+        .route("/v1/children/{id}/items/{item}/retry", post(retry_item))
 }
 
 /// Returns the items. This needs full access, because they are the application's data.
@@ -43,6 +44,15 @@ async fn drop_item(
             Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", error.to_string()))
         }
     }
+}
+
+async fn retry_item(
+    State(api): State<Interface>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Result<Json<Item>, ApiError> {
+    let Path((id, item)) = path?;
+    let ChildPath(id) = ChildPath::exact(&api, &id).await?;
+    Ok(Json(pending::retry_item(api.supervisor()?, &id, &item).await?))
 }
 
 impl From<ItemError> for ApiError {

@@ -7,10 +7,10 @@ use std::{
 };
 
 use pogo_core::{
-    id::{BootId, IdError},
+    id::{BootId, ChildId, IdError},
     runtime::{ChildKinds, Supervisor, internal},
 };
-use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_entity::{Consistency, Context, Entity, Handlers, Reply, pending};
 use serde::{Deserialize, Serialize};
 
 use super::clients::{Client, until_exit};
@@ -55,6 +55,29 @@ impl FatalInput {
     }
 }
 
+/// Acts as the operator for the parked messages of `sender` that are blamed for a crash. It drops the fatal one, and retries any
+/// other, whose member a fault may have crashed.
+///
+/// Returns the error of a message that is parked for another reason. The caller repeats this until the outbox is empty.
+pub(super) async fn attend_to_parked_messages(
+    member: &Supervisor<()>,
+    sender: &ChildId,
+) -> Option<String> {
+    let is_fatal = sender.as_str().starts_with(Fatal::KIND);
+
+    for item in pending::items(member, sender).await.ok()? {
+        let Some(error) = item.error else { continue };
+        if !error.contains(r#""cause":"crashed""#) {
+            return Some(error);
+        } else if is_fatal {
+            pending::drop_item(member, sender, &item.id).await.ok()?;
+        } else {
+            pending::retry_item(member, sender, &item.id).await.ok()?;
+        }
+    }
+    None
+}
+
 /// The processes that have handled the fatal input.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Victims(Arc<Mutex<BTreeSet<BootId>>>);
@@ -97,6 +120,8 @@ impl Fatal {
 
 impl Entity for Fatal {
     const KIND: &str = "pogo-sim-fatal";
+    // The kinds of the test decide whether the cluster has a quorum.
+    const CONSISTENCY: Consistency = Consistency::Deployment;
     const REPEATABLE: bool = true;
     type Shared = Victims;
 

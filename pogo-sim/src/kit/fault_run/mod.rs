@@ -35,7 +35,7 @@ use super::{
     clients::{Client, DELETED, Target, choice_after_loss},
     conditions::Course,
     failure_report::full_trace,
-    fatal_inputs::{FatalInput, Victims},
+    fatal_inputs::{FatalInput, Victims, attend_to_parked_messages},
 };
 use crate::{
     invariant::{Laws, Violation},
@@ -405,7 +405,15 @@ impl<'a> FaultRun<'a> {
             .complete(async move { States::read(&client.member().await).await })?
             .map_err(|error| unavailable(None, format!("the states cannot be read: {error}")))?;
         if let Some(id) = states.pending_sender() {
-            return Err(unavailable(Some(id), format!("{id} has not delivered its outbox")));
+            let (mut client, sender) = (self.client(), id.clone());
+            let parked = self.complete(async move {
+                attend_to_parked_messages(&client.member().await, &sender).await
+            })?;
+            let problem = parked.map_or_else(
+                || format!("{id} has not delivered its outbox"),
+                |error| format!("{id} has parked a message, which needs a result handler: {error}"),
+            );
+            return Err(unavailable(Some(id), problem));
         }
         self.test.invariants.iter().try_for_each(|(name, check)| {
             check(&states).map_err(|error| Violation {

@@ -34,8 +34,13 @@
 //! # }
 //! ```
 //!
-//! Nothing is stored. Unlike in a cluster, the changes of a method that fails are not discarded, the state does not pass through
-//! JSON, and no timeout or limit of the outbox applies. Use the simulator to test those, and faults.
+//! A write behaves as on a member. If it returns `Err`, its changes are discarded. Otherwise the state passes through JSON, and the
+//! test panics if a member would refuse to store it. The attribute does that for each method that takes a context. Call any other
+//! method, and the handlers of a hand-written entity, through [`TestContext::write`].
+//!
+//! No timeout or limit of the outbox applies. Use the simulator to test those, and faults.
+
+pub(crate) mod turn;
 
 use std::{
     fmt,
@@ -54,6 +59,7 @@ use pogo_core::{
 use serde_json::value::RawValue;
 use tokio::runtime::{Builder, Handle};
 
+use self::turn::TestTurn;
 use crate::{
     Context, EffectContext, EffectId, Entity, IntoMessage, Json, Response,
     context::{Changes, Host, Scope},
@@ -127,7 +133,7 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
     fn create(name: impl fmt::Display, shared: E::Shared) -> Result<Self, ChildError> {
         let supervisor = stopped_supervisor()?;
         let id = E::named(&supervisor, name)?.id().clone();
-        let host = Host::Test { id, now: UNIX_EPOCH + START };
+        let host = Host::Test { id, now: UNIX_EPOCH + START, is_in_turn: Arc::default() };
         let scope = Scope { host, supervisor, changes: Changes::default() };
         let cx = Context { scope, definition: Definition::new(shared) };
         Ok(Self { cx, items: 0, error: PhantomData })
@@ -150,17 +156,47 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
         self.cx.scope.changes.is_deleted
     }
 
+    /// Runs a write as a member would. Use it for a method that takes no context, or for a hand-written handler.
+    ///
+    /// For example, write `cx.write(&mut stock, async |stock, _| stock.take(3)).await`.
+    ///
+    /// # Errors
+    /// Returns the error of `method`, whose changes are then discarded.
+    ///
+    /// # Panics
+    /// Panics if a member would refuse to store the state.
+    pub async fn write<R, Rejection>(
+        &mut self,
+        state: &mut E,
+        method: impl AsyncFnOnce(&mut E, &mut Context<E>) -> Result<R, Rejection>,
+    ) -> Result<R, Rejection> {
+        let turn = TestTurn::begin_mut(state, &mut self.cx);
+        let result = method(state, &mut self.cx).await;
+
+        if let Some(turn) = turn {
+            turn.end_mut(state, &mut self.cx, result.is_err());
+        }
+        result
+    }
+
     /// Advances the time until the alarm is due, clears the alarm, and runs its handler.
     ///
     /// # Errors
-    /// Returns the handler's error, or an error if no alarm is set. A deleted entity has no alarm.
+    /// Returns the handler's error, and the alarm then stays set. Also returns an error if no alarm is set. A deleted entity has no
+    /// alarm.
     pub async fn run_alarm(&mut self, state: &mut E) -> Result<(), X> {
         let alarm = self.alarm_time().filter(|_| !self.is_deleted());
         let due = alarm.ok_or_else(|| ChildError::from("no alarm is set"))?;
 
         self.set_now(self.now().max(due));
+        let turn = TestTurn::begin_mut(state, &mut self.cx);
         self.cancel_alarm();
-        Ok(state.alarm(&mut self.cx).await?)
+        let result = state.alarm(&mut self.cx).await;
+
+        if let Some(turn) = turn {
+            turn.end_mut(state, &mut self.cx, result.is_err());
+        }
+        Ok(result?)
     }
 
     /// Removes and returns the messages and effects that methods have added, oldest first.
@@ -225,12 +261,19 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
         let (result, _) = round_trip(&result, "the result", VALUE_BYTES).map_err(|it| it.reason)?;
         let args = then.arguments(&result, handler.parameters())?;
         let arguments = handler.arguments(&args).map_err(|it| it.reason)?;
-        let response = code(state, arguments, &mut self.cx).await.map_err(|it| it.reason)?;
-        if let Response::Ok(_) = response {
-            Ok(())
-        } else {
-            Err(response.into_failure().reason.into())
+
+        let turn = TestTurn::begin_mut(state, &mut self.cx);
+        let response = code(state, arguments.ignoring(E::REMOVED_FIELDS), &mut self.cx).await;
+        let failure = match response {
+            Ok(Response::Ok(_)) => None,
+            Ok(other) => Some(other.into_failure()),
+            Err(failure) => Some(failure),
+        };
+
+        if let Some(turn) = turn {
+            turn.end_mut(state, &mut self.cx, failure.is_some());
         }
+        failure.map_or(Ok(()), |it| Err(it.reason.into()))
     }
 }
 
@@ -265,7 +308,7 @@ pub struct OutboxItem<X = ChildError> {
 impl<X> OutboxItem<X> {
     /// Returns the receiver of a message, or `None` for an effect.
     pub const fn receiver(&self) -> Option<&ChildId> {
-        if let Target::Entity { id, .. } = &self.to { Some(id) } else { None }
+        self.to.receiver()
     }
 
     /// Returns the name of the receiver's handler, or of the effect.

@@ -1,0 +1,88 @@
+//! The rules for the fields of a state that another release of the application has stored.
+//!
+//! A write keeps the fields that its release does not know. A state in which a field seems to have been renamed does not decode.
+
+use std::collections::BTreeSet;
+
+use pogo_core::json::fields::{Field, UnknownFields};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::{Cause, error::Failure, json::Raw, space};
+
+/// What the last writer of a state knew about its fields. Each name stands for all fields of that name.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct FieldNotes {
+    /// The fields that the writer has kept without knowing them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    carried: BTreeSet<String>,
+    /// Those among them that come from a state without notes. They may have been removed long ago, so they refuse no write.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    expendable: BTreeSet<String>,
+    /// The writer's [`REMOVED_FIELDS`](crate::Entity::REMOVED_FIELDS).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    removed: BTreeSet<String>,
+}
+
+impl FieldNotes {
+    /// Returns the notes for a state without unknown fields.
+    pub(crate) fn new(removed: &[&str]) -> Self {
+        Self { removed: removed.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
+    }
+
+    /// Returns an upper bound on the stored size of the lists.
+    pub(crate) fn bytes(&self) -> usize {
+        let lists = [&self.carried, &self.expendable, &self.removed];
+        // An escape has up to six bytes.
+        let list_bytes = |names: &BTreeSet<String>| -> usize {
+            16 + names.iter().map(|name| 3 + 6 * name.len()).sum::<usize>()
+        };
+        lists.into_iter().filter(|it| !it.is_empty()).map(list_bytes).sum()
+    }
+
+    /// Fails if the type lacks a field that the writer knew, and has one that the writer did not know.
+    ///
+    /// That is harmless only if both have the same value.
+    pub(crate) fn check_for_renaming(&self, unknown: &UnknownFields) -> Result<(), String> {
+        let carried = unknown.known_with_names(&self.carried);
+        let missing = unknown.missing().iter().filter(|it| !self.removed.contains(&it.name));
+        let new: Vec<&Field> = missing.chain(&carried).collect();
+
+        for old in unknown.fields().filter(|it| !self.carried.contains(&it.name)) {
+            if let Some(new) = new.iter().find(|it| it.content() != old.content()) {
+                let (old, new) = (&old.name, &new.name);
+                return Err(format!(
+                    "the stored field {old:?} is unknown, and {new:?} is new: after a renaming, keep the stored name with \
+                     `#[serde(rename = {old:?})]`; after a removal, add `removed = [{old:?}]` to the entity's attribute"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the `unknown` fields of the previous state to `changed`, and notes their names.
+    pub(crate) fn carry(
+        &mut self,
+        unknown: &UnknownFields,
+        previous: Option<&Self>,
+        changed: &RawValue,
+    ) -> Result<Raw, Failure> {
+        let is_expendable = |name: &String| previous.is_none_or(|it| it.expendable.contains(name));
+        let merged = unknown.put_back(changed.get());
+
+        if let Some(name) = merged.lost.iter().find(|name| !is_expendable(name)) {
+            let reason = format!(
+                "the write would lose the field {name:?}, which another release has stored: retry after the rolling update, \
+                 or add `removed = [{name:?}]` to the entity's attribute"
+            );
+            return Err(Failure::temporary(Cause::UnknownField, reason));
+        }
+        if merged.json.len() > space::STATE_BYTES {
+            return Err(Failure::too_large("the state", merged.json.len(), space::STATE_BYTES));
+        }
+
+        self.expendable = merged.kept.iter().filter(|name| is_expendable(name)).cloned().collect();
+        self.carried = merged.kept;
+        Ok(RawValue::from_string(merged.json).map_err(Failure::invalid_value)?.into())
+    }
+}
