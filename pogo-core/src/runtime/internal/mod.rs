@@ -58,7 +58,7 @@ pub use super::{
         },
         mailbox::reply::allow_stop,
     },
-    driver::slow_failover::notices as failover_notices,
+    driver::slow_failover::failover_notices,
     handle::{
         calls::{long_poll, noting_loss},
         child_ref::{of_entity, with_protocol},

@@ -76,7 +76,7 @@ fn number(member: &MemberName) -> u64 {
 }
 
 /// Returns a notice for each live member that reports an obstacle.
-pub fn notices(node: Inspect<'_>) -> Vec<String> {
+pub fn failover_notices(node: Inspect<'_>) -> Vec<String> {
     let signals = node.signals();
 
     let describe = |name: MemberName| {
