@@ -20,8 +20,9 @@ pub struct ScheduleState {
     /// The expression and time zone that this state belongs to.
     pub(crate) schedule: String,
     /// The time up to which no run is owed, in Unix milliseconds. It is read only if `progress` is missing.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<u64>,
+    ///
+    /// It is always written, because a restore recognizes the checkpoint of a schedule by it.
+    until: u64,
     /// The due time of the active run. It is read only if `progress` is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
@@ -95,7 +96,7 @@ impl ScheduleState {
     pub(crate) fn new(schedule: &str, progress: &Progress, last: Option<LastRun>) -> Self {
         Self {
             schedule: schedule.to_owned(),
-            until: None,
+            until: progress.cursor,
             begun: None,
             last,
             progress: Some(Box::new(progress.clone())),
@@ -105,7 +106,7 @@ impl ScheduleState {
     pub(crate) fn into_progress(self) -> Progress {
         match self.progress {
             Some(progress) => *progress,
-            None => older_data::progress(self.until.unwrap_or_default(), self.begun, self.last),
+            None => older_data::progress(self.until, self.begun, self.last),
         }
     }
 }
