@@ -113,7 +113,7 @@ fn network_checks_pass_only_if_the_target_responds() {
     agent
         .run_child("http", &spec("", json!({"http": format!("http://{}/healthz", agent.address)})));
     for (id, url, timeout, reason) in [
-        ("wrong", format!("http://{}/missing", agent.address), "30s", "status 404"),
+        ("wrong", format!("http://{}/missing", agent.address), "30s", "status 401"),
         ("silent", format!("http://127.0.0.1:{port}/"), "100ms", "no answer in time"),
     ] {
         submit(

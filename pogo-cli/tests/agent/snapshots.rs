@@ -114,7 +114,8 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
     let partial = target.expect(1, &["snapshot", "restore", &file, "--allow-inexact"]);
     assert!(partial.contains("FILE.previous") && is_reported(), "{partial}");
-    target.expect(0, &["snapshot", "restore", &format!("{file}.previous")]);
+    let file = format!("{file}.previous");
+    target.expect(0, &["snapshot", "restore", &file]);
     assert_eq!((is_reported(), target.deposit("bob", 0)), (false, 100));
 
     interrupt_restore(&target, &file);
