@@ -81,6 +81,7 @@ impl World {
             requested_drain: None,
             observer: Observer::default(),
             uplink_free_at: self.now,
+            published_by: self.now,
             state_requests: StateRequests::new(),
         });
         let process = host.process(name);
@@ -500,8 +501,17 @@ impl World {
             return;
         };
         let latency = self.latency(&process, id, "way there");
-        let sent = self.transmit(name, &request);
-        self.queue.add(sent + latency, SimEvent::Apply(process, session, id, request));
+        let mut arrival = self.transmit(name, &request) + latency;
+
+        // As in the real driver, a leave does not overtake the last records of its member.
+        if let Some(up) = self.up(name) {
+            if matches!(request, MembershipRequest::Publish(_)) {
+                up.published_by = up.published_by.max(arrival);
+            } else if matches!(request, MembershipRequest::Leave) {
+                arrival = arrival.max(up.published_by);
+            }
+        }
+        self.queue.add(arrival, SimEvent::Apply(process, session, id, request));
     }
 
     /// Returns when a request has left its member. Large writes share the bandwidth, and small ones overtake them.

@@ -75,6 +75,8 @@ pub(super) struct RunningProcess {
     pub(super) observer: Observer,
     /// When the process will have sent all the state that it has written so far.
     pub(super) uplink_free_at: Timestamp,
+    /// When the records that the process has published so far will have reached the backend.
+    pub(super) published_by: Timestamp,
     pub(super) state_requests: StateRequests,
 }
 
