@@ -300,7 +300,16 @@ fn attempts_that_are_lost_on_one_process_count_once() {
 fn fatal_message_fails_after_two_crashes_and_spares_its_neighbours() {
     for sender in ["safe", "a"] {
         let mut cluster = Cluster::new(BackendKind::Store);
-        cluster.forward(sender, vec![Input::Harmless, Input::Fatal, Input::Harmless]);
+        let parser = cluster.parser(sender);
+        let inputs = vec![Input::Harmless, Input::Fatal, Input::Harmless];
+
+        // If the sender is also the receiver, its crashes can precede the reply.
+        let call = async move { parser.write(Parser::forward, inputs).await };
+        let reply = cluster.sim.block_on(call).unwrap();
+        assert!(
+            reply.is_ok() || sender == "a" && matches!(reply, Err(EntityError::Unknown { .. }))
+        );
+
         let results = cluster.results_after_a_minute(sender);
         assert!(
             matches!(
