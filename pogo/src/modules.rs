@@ -76,8 +76,15 @@ pub mod backend {
     pub use crate::backends::AllBackends;
 
     /// A [`Supervisor`](crate::Supervisor) whose builder opens the backends `B`.
+    #[cfg(doc)]
     pub type SupervisorOver<B> = pogo_core::runtime::Supervisor<B>;
+    // Unlike an alias, a re-export gives the type this name in the compiler's messages.
+    #[cfg(not(doc))]
+    pub use pogo_core::runtime::Supervisor as SupervisorOver;
 
     /// A [`Builder`](crate::Builder) that opens the backends `B`.
+    #[cfg(doc)]
     pub type BuilderOver<B> = pogo_core::runtime::Builder<B>;
+    #[cfg(not(doc))]
+    pub use pogo_core::runtime::Builder as BuilderOver;
 }
