@@ -57,6 +57,8 @@ impl Counter {
 impl Entity for Counter {
     // As long as the other kind, because only short ids and keys are stored inline.
     const KIND: &str = "cell";
+    // The URL decides, so that gossip can be measured without a quorum.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     // With the defaults, the limit on keys would determine the rate.
     const KEY_LIFETIME: Duration = Duration::from_millis(100);
     const MAX_KEYS: usize = 10_000;

@@ -48,6 +48,8 @@ impl Counter {
 
 impl Entity for Counter {
     const KIND: &str = "counter";
+    // The URL decides, so that gossip can be measured without a quorum.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     type Shared = ();
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {

@@ -69,6 +69,8 @@ impl Account {
 
 impl Entity for Account {
     const KIND: &str = "account";
+    // Some tests use a cluster in which it can fork.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     const REPEATABLE: bool = true;
     type Shared = ();
 

@@ -60,6 +60,8 @@ impl Journal {
 
 impl Entity for Journal {
     const KIND: &str = "journal";
+    // Some tests use a cluster in which it can fork.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
     /// Whether the alarm handler fails.
     type Shared = bool;

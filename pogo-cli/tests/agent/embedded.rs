@@ -32,6 +32,8 @@ impl Account {
 
 impl Entity for Account {
     const KIND: &str = "account";
+    // Some tests use a cluster in which it can fork.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     type Shared = ();
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {

@@ -170,6 +170,7 @@ impl Entity for Purse {
             .write("record", Self::record)
             .read("get", Self::get)
             .effect("charge", Provider::charge)
+            .unordered("charge")
     }
 }
 

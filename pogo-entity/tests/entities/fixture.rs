@@ -88,7 +88,11 @@ impl Account {
             Then::CallSelf | Then::CallOther => {
                 let name = if matches!(then, Then::CallSelf) { cx.name() } else { "other" };
                 let other = Self::named(cx.supervisor(), name).unwrap();
-                other.write(Self::add, Then::Reply).await.map_err(|it| it.to_string())?;
+                other
+                    .write(Self::add, Then::Reply)
+                    .key(self.sum)
+                    .await
+                    .map_err(|it| it.to_string())?;
             }
             Then::SetAlarm(delay) => cx.set_alarm(delay),
             Then::CancelAlarm => cx.cancel_alarm(),

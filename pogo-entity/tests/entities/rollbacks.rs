@@ -74,7 +74,7 @@ impl io::Write for &Log {
 }
 
 #[tokio::test]
-async fn dropped_field_and_changed_labels_are_logged_once_for_all_entities() {
+async fn unknown_field_and_changed_labels_are_logged_once_for_all_entities() {
     let log = Arc::<Log>::default();
     let _guard =
         crate::logging::capture(tracing_subscriber::fmt().with_writer(Arc::clone(&log)).finish());
@@ -86,7 +86,7 @@ async fn dropped_field_and_changed_labels_are_logged_once_for_all_entities() {
     Cart::<Old>::touch_all(&old).await;
     let log = log.0.lock().unwrap().clone();
     assert_eq!(log.matches("differ from `Entity::configure`").count(), 1, "{log}");
-    let warnings: Vec<_> = log.lines().filter(|it| it.contains("drops it")).collect();
+    let warnings: Vec<_> = log.lines().filter(|it| it.contains("writes keep it")).collect();
     assert!(
         matches!(warnings[..], [line] if line.contains("coupon") && line.contains("cart")),
         "{log}"

@@ -173,7 +173,8 @@ struct Chain;
 impl Chain {
     async fn pass(&mut self, hops: u8, cx: &mut Context<Self>) -> Reply<()> {
         if let Some(left) = hops.checked_sub(1) {
-            Self::named(cx.supervisor(), left).unwrap().write(Self::pass, left).await.unwrap();
+            let next = Self::named(cx.supervisor(), left).unwrap();
+            next.write(Self::pass, left).key(format!("{:?}", cx.now())).await.unwrap();
         } else {
             drop(tracing::info_span!("query").entered());
         }

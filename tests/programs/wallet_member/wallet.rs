@@ -33,6 +33,8 @@ impl Wallet {
 
 impl Entity for Wallet {
     const KIND: &str = "wallet";
+    // The tests on gossip and libp2p have no quorum.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     type Shared = ();
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {

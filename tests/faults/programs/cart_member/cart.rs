@@ -93,6 +93,8 @@ impl<const IDLES: bool, const SHARDED: bool> Cart<IDLES, SHARDED> {
 
 impl<const IDLES: bool, const SHARDED: bool> Entity for Cart<IDLES, SHARDED> {
     const KIND: &'static str = if IDLES { "idle-cart" } else { "cart" };
+    // Some tests begin without a quorum.
+    const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::Deployment;
     const IDLE_TIMEOUT: Duration = Duration::from_secs(if IDLES { 1 } else { 60 });
     const SHARDED: bool = SHARDED;
     type Shared = Options;
