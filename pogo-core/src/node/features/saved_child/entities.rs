@@ -25,8 +25,8 @@ use crate::{
 pub(in crate::node) const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
 /// The start of a checkpoint that has neither an outbox nor an inbox.
 const PLAIN_PREFIX: &[u8] = br#"{"entity_format":1,"#;
-/// The name under which an outbox has the results whose handlers have failed.
-const PARKED: &str = "(parked result)";
+/// The start of the names under which an outbox stores parked results and messages as effects.
+const PARKED_PREFIX: &str = "(parked ";
 /// The owner of a restore's holds. All restores share it, so that they write the same records.
 const RESTORE: NonZeroU32 = NonZeroU32::MAX;
 
@@ -90,7 +90,8 @@ fn outbox_of(checkpoint: &[u8]) -> Vec<Route> {
 }
 
 fn count_effects(outbox: &[Route]) -> usize {
-    let effects = outbox.iter().filter(|it| it.to.effect.as_ref().is_some_and(|it| it != PARKED));
+    let is_effect = |name: &str| !name.starts_with(PARKED_PREFIX);
+    let effects = outbox.iter().filter(|it| it.to.effect.as_deref().is_some_and(is_effect));
     effects.map(|it| it.channel.items.len()).sum()
 }
 
