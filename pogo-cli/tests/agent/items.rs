@@ -1,4 +1,4 @@
-//! Tests of `pogo state --items` and `--drop`.
+//! Tests of `pogo state --items`, `--drop` and `--retry`.
 
 use std::future::pending;
 
@@ -26,6 +26,18 @@ impl Shop {
         for _ in 0..2 {
             cx.effect(Self::mail, (format!("\u{202e}{}", "x".repeat(100)), u128::MAX));
         }
+    }
+
+    fn withdraw(&mut self, cents: i64) -> Result<(), String> {
+        if cents > self.0 {
+            return Err("overdrawn".into());
+        }
+        self.0 -= cents;
+        Ok(())
+    }
+
+    fn charge(&mut self, cx: &mut Context<Self>) {
+        cx.send(Self::named(cx.supervisor(), "b").unwrap().withdraw(5));
     }
 
     fn settle(&mut self, cents: i64, result: Delivery<()>) {
@@ -67,4 +79,22 @@ fn effects_are_dropped_and_a_cancelled_transfer_is_refunded() {
     service.expect(0, &["pause", "shop/a", "--wait", "20s"]);
     assert!(state(0, &["--drop", second]).contains("--choose current"));
     assert!(state(0, &["--items"]).contains("no pending items"));
+}
+
+#[test]
+fn parked_message_is_listed_with_its_error_and_can_be_retried() {
+    let service = Service::start(member("parked", "a").kind(Shop::kind()));
+    let [a, b] = ["a", "b"].map(|it| Shop::named(&service.member, it).unwrap());
+    let state = |code, args: &[&str]| service.expect(code, &[&["state", "shop/a"], args].concat());
+    service.runtime.block_on(a.charge().into_future()).unwrap();
+    wait_for("the parked message", || state(0, &["--items"]).contains("overdrawn").then_some(()));
+    let items: Value = state(0, &["--items", "--json"]).parse().unwrap();
+    let parked = items[0]["id"].as_str().unwrap();
+
+    service.runtime.block_on(b.add(7).into_future()).unwrap();
+    assert!(state(0, &["--retry", parked]).contains("pending again"));
+    assert!(state(1, &["--retry", parked]).contains("has no item"));
+
+    wait_for("the delivery", || state(0, &["--items"]).contains("no pending items").then_some(()));
+    assert_eq!(service.expect(0, &["state", "shop/b", "--bare"]), "2\n");
 }
