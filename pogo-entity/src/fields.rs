@@ -50,7 +50,8 @@ impl FieldNotes {
 
         for old in unknown.fields().filter(|it| !self.carried.contains(&it.name)) {
             if let Some(new) = new.iter().find(|it| it.content() != old.content()) {
-                let (old, new) = (&old.name, &new.name);
+                let old = &old.name;
+                let new = &new.name;
                 return Err(format!(
                     "the stored field {old:?} is unknown, and {new:?} is new: after a renaming, keep the stored name with \
                      `#[serde(rename = {old:?})]`; after a removal, add `removed = [{old:?}]` to the entity's attribute"

@@ -155,7 +155,8 @@ impl Card {
 
 #[tokio::test]
 async fn failed_write_leaves_no_trace() {
-    let (mut card, mut cx) = (Card::default(), TestContext::named("a", ()).unwrap());
+    let mut card = Card::default();
+    let mut cx = TestContext::named("a", ()).unwrap();
     card.unlock(1, &mut cx).unwrap();
 
     card.unlock(2, &mut cx).unwrap_err();
@@ -168,7 +169,8 @@ async fn failed_write_leaves_no_trace() {
 
 #[tokio::test]
 async fn only_the_outermost_call_is_a_turn() {
-    let (mut card, mut cx) = (Card::default(), TestContext::named("a", ()).unwrap());
+    let mut card = Card::default();
+    let mut cx = TestContext::named("a", ()).unwrap();
     assert_eq!(card.unlock_both((1, 2), &mut cx).await, 2);
     assert_eq!(card, Card { failures: 2, ..Card::default() });
 

@@ -118,8 +118,8 @@ impl UnknownFields {
     pub fn put_back(&self, changed: &str) -> Merged {
         let names = |fields: &[&Field]| fields.iter().map(|it| it.name.clone()).collect();
         let merge = Merge::of(&self.findings.unknown, &self.known, changed);
-        let (kept, mut lost): (BTreeSet<_>, BTreeSet<_>) =
-            (names(&merge.kept), names(merge.lost()));
+        let kept: BTreeSet<_> = names(&merge.kept);
+        let mut lost: BTreeSet<_> = names(merge.lost());
 
         // An object may have become another variant of its enum, which gives such a name a meaning.
         let json = edit(changed, merge.insertions);

@@ -35,7 +35,8 @@ pub(super) struct Findings {
 
 /// Compares `stored` with `known`, which is the result of `rewrite` for it.
 pub(super) fn search(stored: &str, known: &str, rewrite: Rewrite) -> Findings {
-    let (stored_root, known_root) = (Node::parse(stored), Node::parse(known));
+    let stored_root = Node::parse(stored);
+    let known_root = Node::parse(known);
     if stored_root.digest == known_root.digest {
         return Findings::default();
     }

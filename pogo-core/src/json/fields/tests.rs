@@ -92,7 +92,8 @@ fn elements_keep_their_fields_if_a_list_grows_shrinks_or_is_reordered() {
         assert!(merged.lost.is_empty());
         serde_json::from_str::<Value>(&merged.json).unwrap()["lines"].clone()
     };
-    let (first, second) = (json!({"n": 1, "tax": 10}), json!({"n": 2, "tax": 20}));
+    let first = json!({"n": 1, "tax": 10});
+    let second = json!({"n": 2, "tax": 20});
 
     assert_eq!(after(|it| it.insert(0, Line { n: 3 })), json!([{"n": 3}, first, second]));
     assert_eq!(after(|it| it.push(Line { n: 1 })), json!([first, second, {"n": 1}]));

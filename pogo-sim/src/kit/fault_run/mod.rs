@@ -405,7 +405,8 @@ impl<'a> FaultRun<'a> {
             .complete(async move { States::read(&client.member().await).await })?
             .map_err(|error| unavailable(None, format!("the states cannot be read: {error}")))?;
         if let Some(id) = states.pending_sender() {
-            let (mut client, sender) = (self.client(), id.clone());
+            let mut client = self.client();
+            let sender = id.clone();
             let parked = self.complete(async move {
                 attend_to_parked_messages(&client.member().await, &sender).await
             })?;
