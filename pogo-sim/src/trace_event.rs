@@ -24,6 +24,11 @@ pub(crate) const STORE_SPACE: &str = "the free space of the store";
 pub enum Fact {
     /// The harness begins a phase of the run.
     Phase(&'static str),
+    /// The operator accepts the loss of a checkpoint for which a child waits.
+    LossAccepted {
+        /// The child that waits.
+        child: ChildId,
+    },
     /// A process started.
     Booted {
         /// The affected member.
@@ -395,6 +400,7 @@ impl Fact {
             | Self::BackendBroke { host, .. }
             | Self::Handled { host, .. } => Some(host),
             Self::Phase(_)
+            | Self::LossAccepted { .. }
             | Self::Wrote { .. }
             | Self::DataLost { .. }
             | Self::CopyOpened
@@ -423,6 +429,7 @@ impl Fact {
             | Self::Writes { child, .. }
             | Self::Wrote { child, .. }
             | Self::Absorbed { child, .. }
+            | Self::LossAccepted { child }
             | Self::HandoverLost { child, .. } => Some(child),
             _ => None,
         }

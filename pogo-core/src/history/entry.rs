@@ -1,7 +1,8 @@
 //! The stored form of an entry, and its stamp.
 //!
 //! An entry is a [`StateRecord`] with two trailers. The first has its content and history. The second has its alarm and
-//! marks a completion. Stored data may lack the second trailer or both. The stamp has these parts:
+//! marks a completion. Stored data may lack the second trailer or both. The marker of a missing checkpoint has a third
+//! trailer with the history of that checkpoint. The stamp has these parts:
 //!
 //! | Field | Value |
 //! |---|---|
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    History, Life, SpecPosition, StateRecord, StateSummary, is_state_key, older_data,
+    Branch, History, Life, SpecPosition, StateRecord, StateSummary, is_state_key, older_data,
     order::{Origin, Position},
 };
 use crate::{
@@ -40,7 +41,7 @@ pub(crate) enum Content {
     Handover,
     /// No state, because an instance has consumed the handover or has started empty.
     Empty,
-    /// No state, because the backend has lost a checkpoint. Every other entry of its life replaces this one.
+    /// No state, because the backend has lost a checkpoint. This *marker* has the lowest rank of its life.
     Missing,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct Alarm {
 }
 
 /// The second trailer of a record.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Extension {
     alarm: Alarm,
     /// The position of a completion. The first trailer has [`History::for_first_trailer`] instead.
@@ -71,6 +72,8 @@ pub(crate) struct Entry {
     pub(crate) history: History,
     /// `None` if the writer did not know the alarm. The record `alarm/<id>` then decides.
     pub(crate) alarm: Option<Alarm>,
+    /// The history of the checkpoint that a marker stands for. A stored marker may lack it.
+    pub(super) missing: Option<Box<History>>,
     /// The stored bytes. Only members that may need the state keep them.
     pub(super) value: Option<Bytes>,
 }
@@ -87,9 +90,45 @@ impl Entry {
     ) -> Result<Self, RecordError> {
         let author = author_of(&history);
         let version = Version::of(hlc, author, None);
-        let mut entry = Self { version, kind, content, history, alarm, value: None };
+        let mut entry = Self { version, kind, content, history, alarm, missing: None, value: None };
         entry.set_value(entry.encode(state, None)?);
         Ok(entry)
+    }
+
+    /// Returns the marker that tells every member, including later ones, that this checkpoint existed.
+    pub(super) fn to_marker(&self) -> Option<Self> {
+        let life = self.history.life;
+        let history = History::root(life, Position::default(), Branch::OF_MARKER);
+        let mut marker = Self {
+            version: Version::of(life.first_clock(), author_of(&history), None),
+            kind: self.kind.clone(),
+            content: Content::Missing,
+            history,
+            alarm: None,
+            missing: (self.content == Content::Checkpoint).then(|| self.history.clone().into()),
+            value: None,
+        };
+
+        marker.set_value(marker.encode(Bytes::new(), None).ok()?);
+        Some(marker)
+    }
+
+    /// Returns the checkpoint that this marker stands for, without its value.
+    pub(super) fn missing_checkpoint(&self) -> Option<Self> {
+        Some(Self {
+            history: History::clone(self.missing.as_ref()?),
+            version: self.version,
+            kind: self.kind.clone(),
+            content: Content::Checkpoint,
+            alarm: None,
+            missing: None,
+            value: None,
+        })
+    }
+
+    /// Returns whether this is the marker of a checkpoint that replaces `other`.
+    pub(super) fn marks_newer_than(&self, other: &History) -> bool {
+        self.missing.as_ref().is_some_and(|missing| missing.replaces(other))
     }
 
     /// Decodes a record, and also returns the member whose instance should merge the state.
@@ -107,10 +146,13 @@ impl Entry {
             history.is_completion = true;
         }
 
-        let alarm = extension.map(|extension| extension.alarm);
+        let is_marker = content == Content::Missing;
+        let missing = if is_marker { take_trailer(&mut rest)? } else { None };
+        let alarm = extension.filter(|_| !is_marker).map(|extension| extension.alarm);
         let recipient = record.absorb_by.filter(|boot| *boot != NO_RECIPIENT);
         let value = Some(value.clone());
-        Ok((Self { version, kind: record.kind, content, history, alarm, value }, recipient))
+        let kind = record.kind;
+        Ok((Self { version, kind, content, history, alarm, missing, value }, recipient))
     }
 
     /// Decodes a summary into an entry without a value.
@@ -131,6 +173,10 @@ impl Entry {
     ) -> Result<Bytes, RecordError> {
         let record = self.state_record(state, recipient);
         let first = (self.content, self.history.for_first_trailer());
+        if let Some(missing) = &self.missing {
+            return record.pack_with_trailer(&(first, Extension::default(), missing));
+        }
+
         let Some(alarm) = self.alarm else { return record.pack_with_trailer(&first) };
         let completion = self.history.is_completion.then_some(self.history.position);
         record.pack_with_trailer(&(first, Extension { alarm, completion }))

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use super::{
     Branch, Content, Entry, History, Life, SpecPosition,
     entry::{deleted_until, deletion_of, live},
-    order::Position,
 };
 use crate::{
     id::{Kind, StateSequence},
@@ -25,7 +24,7 @@ pub(crate) struct Observer {
     pub(crate) is_live: bool,
     /// Whether the member keeps the values that it receives.
     pub(crate) keeps_value: bool,
-    /// Whether the stored checkpoint stays if it [has continued](has_continued) without this member's copy.
+    /// Whether the stored entry stays if it [has continued](has_continued) without this member's copy.
     pub(crate) defers_to_store: bool,
 }
 
@@ -110,7 +109,7 @@ impl Replica {
         }
         self.stamp = Some(stamp);
 
-        let Some(entry) = entry else {
+        let Some(mut entry) = entry else {
             // In stored data without histories, a tombstone can also mean that a handover was consumed.
             let survives = |head: &Entry| match deleted_until(stamp.version) {
                 Some(end) => {
@@ -124,7 +123,35 @@ impl Replica {
             return None;
         };
 
-        self.contest(entry, observer, true)
+        entry.missing.take_if(|missing| self.has_everything_acknowledged(missing));
+
+        let missing = entry.missing_checkpoint();
+        let loser = self.contest(entry, observer, true);
+        let is_behind = |missing: &Entry| {
+            self.head(observer.life).is_some_and(|head| missing.history.replaces(&head.history))
+        };
+        if let Some(missing) = missing.filter(is_behind) {
+            self.note_loss(missing);
+        }
+        loser
+    }
+
+    /// Returns whether this member has issued `missing` itself and still has its copy. If that is older, the run has
+    /// never learned that `missing` was stored.
+    fn has_everything_acknowledged(&self, missing: &History) -> bool {
+        let is_own = |(branch, sequence): (Branch, u64)| {
+            branch == missing.branch && sequence >= missing.position.sequence
+        };
+        let is_copy = |head: &Entry| head.content != Content::Missing && head.is_complete();
+
+        self.own.is_some_and(is_own) && self.head.as_ref().is_some_and(is_copy)
+    }
+
+    /// Remembers that the backend has lost `entry`, unless a newer one is known to be lost.
+    fn note_loss(&mut self, entry: Entry) {
+        if self.lost.as_ref().is_none_or(|lost| !lost.history.replaces(&entry.history)) {
+            self.lost = Some(Box::new(Entry { value: None, ..entry }));
+        }
     }
 
     /// Applies an entry of this member, which the backend may already have replaced or may not have yet. Returns an entry
@@ -159,7 +186,8 @@ impl Replica {
 
         let is_stale = !is_current(&entry);
         let (stored, copy) = if is_stored { (&entry, &head) } else { (&head, &entry) };
-        let store_wins = observer.defers_to_store && has_continued(stored, copy);
+        let store_wins = (observer.defers_to_store && has_continued(stored, copy))
+            || (is_stored && keeps_marker(stored, copy, observer));
         let entry_wins =
             !is_stale && if store_wins { is_stored } else { entry.history.replaces(&head.history) };
 
@@ -181,7 +209,7 @@ impl Replica {
         // If `entry` has lost, it still becomes the head, because this member cannot write the winner back.
         let is_fork = entry_wins && is_fork(&head, &entry);
         if !entry_wins && head.content == Content::Checkpoint {
-            self.lost = Some(Box::new(Entry { value: None, ..head.clone() }));
+            self.note_loss(head.clone());
         }
         self.adopt(entry, observer);
         is_fork.then_some(head)
@@ -214,7 +242,9 @@ impl Replica {
         let dropped = self.head.take_if(|head| !(head.is_complete() && head.is_significant()));
         let is_lost =
             |entry: &Entry| matches!(entry.content, Content::Checkpoint | Content::Missing);
-        self.lost = dropped.filter(is_lost).map(Box::new).or_else(|| self.lost.take());
+        if let Some(dropped) = dropped.filter(is_lost) {
+            self.note_loss(dropped);
+        }
     }
 
     /// Returns whether the known entry was written under the child's latest start, so that no stop can have deleted it.
@@ -226,10 +256,11 @@ impl Replica {
     /// Returns the write that repairs the backend: the copy, or else a marker that a checkpoint is missing.
     pub(crate) fn repair(&self, life: Life, has_cas: bool) -> Option<(Record, Expect)> {
         let stored = self.stamp.map(|stamp| stamp.version);
-        let mut entry = match self.head(life) {
-            Some(head) if Some(head.version) == stored => return None,
-            Some(head) => head.clone(),
-            None => missing_marker(self.lost(life)?)?,
+        let mut entry = match (self.head(life), self.lost(life)) {
+            (Some(head), Some(lost)) if understates(head, lost) => lost.to_marker()?,
+            (Some(head), _) if Some(head.version) == stored => return None,
+            (Some(head), _) => head.clone(),
+            (None, lost) => lost?.to_marker()?,
         };
         entry.raise_above(stored);
 
@@ -334,6 +365,11 @@ impl Replica {
         self.lost(life).into_iter().chain(marker).any(|entry| entry.kind == *kind)
     }
 
+    /// Returns the sequence number of the newest checkpoint that the backend is known to have lost.
+    pub(crate) fn lost_sequence(&self, life: Life) -> Option<StateSequence> {
+        Some(self.lost(life)?.history.sequence())
+    }
+
     /// Returns the sequence number of a lost checkpoint of this kind, if the backend has gone back to one of its ancestors.
     /// The stored record then shows no loss.
     pub(crate) fn rolled_back_from(&self, life: Life, kind: &Kind) -> Option<StateSequence> {
@@ -364,6 +400,19 @@ fn has_continued(stored: &Entry, copy: &Entry) -> bool {
         && stored.history.position.decisions >= copy.history.position.decisions
 }
 
+/// Returns whether `copy` must not be written over `stored`, because that is the marker of a newer checkpoint. A child that
+/// does not defer to the store prefers an older state to none.
+fn keeps_marker(stored: &Entry, copy: &Entry, observer: Observer) -> bool {
+    stored.marks_newer_than(&copy.history) && (observer.defers_to_store || !copy.has_state())
+}
+
+/// Returns whether `head` is a marker that names no checkpoint, or an older one than `lost`.
+fn understates(head: &Entry, lost: &Entry) -> bool {
+    head.content == Content::Missing
+        && lost.content == Content::Checkpoint
+        && head.missing.as_ref().is_none_or(|missing| lost.history.replaces(missing))
+}
+
 /// Returns whether this member can write `head` back over a record that says nothing about lives.
 fn outlasts(head: &Entry, Observer { life, is_live, .. }: Observer) -> bool {
     is_live && head.is_complete() && life.continues(head.history.life)
@@ -372,12 +421,4 @@ fn outlasts(head: &Entry, Observer { life, is_live, .. }: Observer) -> bool {
 /// Returns whether `loser` has state that must be retained when `winner` replaces it.
 pub(super) fn is_fork(loser: &Entry, winner: &Entry) -> bool {
     loser.has_state() && loser.value.is_some() && winner.history.has_diverged_from(&loser.history)
-}
-
-/// Returns the entry that tells every member, including later ones, that the checkpoint `lost` existed.
-fn missing_marker(lost: &Entry) -> Option<Entry> {
-    let life = lost.history.life;
-    let history = History::root(life, Position::default(), Branch::OF_MARKER);
-    Entry::new(lost.kind.clone(), Content::Missing, history, Bytes::new(), None, life.first_clock())
-        .ok()
 }

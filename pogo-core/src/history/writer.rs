@@ -127,9 +127,13 @@ impl Writer {
     }
 
     /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint or alarm that
-    /// it does not know, of a completion, of an operator's decision, and of any entry of a later life.
+    /// it does not know, even a missing one, of a completion, of an operator's decision, and of any entry of a later life.
     pub(crate) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {
-        let is_committed = head.content == Content::Checkpoint || head.has_alarm_change();
+        let is_missing =
+            |missing: &History| self.tip.as_ref().is_none_or(|tip| missing.replaces(&tip.history));
+        let is_committed = head.content == Content::Checkpoint
+            || head.has_alarm_change()
+            || head.missing.as_deref().is_some_and(is_missing);
         !self.knows(head) && (is_committed || self.is_overruled(head, life))
     }
 

@@ -90,8 +90,6 @@ struct StateHistory {
     is_pruned: bool,
     /// When an operator last sent each new state. The write may fail.
     replacements: BTreeMap<u64, Timestamp>,
-    /// When an operator last let the child start empty.
-    emptied: Option<Timestamp>,
 }
 
 impl StateHistory {
@@ -229,17 +227,14 @@ impl HandedOver {
 
         let is_in_flight = (is_restart || may_be_under_way(now, started, picture))
             && !self.knowledge.must_know(*boot, by, at, now, picture);
-        let replaced = match inherited {
-            Some(number) => history.replacements.get(number).copied(),
-            None => history.emptied,
-        };
+        let replaced = inherited.and_then(|it| history.replacements.get(&it));
         let may_be_hidden = self.may_hide_state(started, history, latest);
 
         let allowances = self.allowances(now, started, at, may_be_hidden, picture)
             | Allowance::StateInFlight.when(is_in_flight)
             | Allowance::DeclaredFailed.when(is_falsely_suspected(*boot, by, decided, picture))
             | Allowance::MissedStop.when(history.has_missed_stop(latest, started))
-            | Allowance::ReplacedState.when(replaced >= Some(at));
+            | Allowance::ReplacedState.when(replaced >= Some(&at));
         if self.ledger.accepts(*inherited >= Some(latest), allowances) {
             return Ok(());
         }
@@ -453,9 +448,6 @@ impl Law for HandedOver {
         // S30 decides when a start must inherit the new state.
         if let Observation::Replacing { child, state } = observation {
             self.histories.entry(child.clone()).or_default().replacements.insert(*state, now);
-        }
-        if let Observation::StartedEmpty(child) = observation {
-            self.histories.entry(child.clone()).or_default().emptied = Some(now);
         }
         if let Observation::CheckpointRequested(it) = observation {
             let history = self.histories.entry(it.child.clone()).or_default();

@@ -11,7 +11,7 @@ use super::{
     World,
     events::{Process, SimEvent},
 };
-use crate::observation::Observation;
+use crate::{observation::Observation, trace_event::Fact};
 
 /// The time before the operator's first and each further attempt.
 const REACTION: Duration = Duration::from_secs(1);
@@ -33,6 +33,8 @@ impl World {
             return;
         }
         self.observe(&Observation::StartedEmpty(child.clone()));
+        self.record(Fact::LossAccepted { child: child.clone() });
+
         let host = process.host.clone();
         let child = child.clone();
         let id = child.clone();

@@ -143,3 +143,15 @@ fn member_that_missed_a_collection_inherits_the_new_state() {
         "{last:?}"
     );
 }
+
+#[test]
+fn returning_member_does_not_end_the_wait_for_a_missing_checkpoint() {
+    for plan in ["store-old-checkpoint-meets-marker.plan", "store-empty-entry-meets-marker.plan"] {
+        let trace = run(&corpus().join(plan)).trace;
+        let facts = trace.iter().map(|(_, fact)| fact);
+        let mut after_loss = facts.skip_while(|it| !matches!(it, Fact::DataLost { .. }));
+
+        let next = after_loss.find(|it| matches!(it, Fact::Started(_) | Fact::LossAccepted { .. }));
+        assert!(matches!(next, Some(Fact::LossAccepted { .. })), "{plan}: {next:?}");
+    }
+}

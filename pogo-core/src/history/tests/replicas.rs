@@ -196,3 +196,62 @@ fn entry_that_has_met_a_deletion_marker_outranks_an_old_disk() {
         assert_eq!(merge(&tombstone, &survivor), None);
     }
 }
+
+#[test]
+fn marker_names_the_newest_checkpoint_that_any_member_has_seen() {
+    let older = checkpoint();
+    let latest = run(Some(&older), 2, &[Step::Checkpoint]);
+    let written_by = |replica: &Replica| Entry::read(&replica.repair(FIRST_LIFE, true)?.0);
+    let unnamed = latest.to_marker().unwrap().to_marker().unwrap();
+
+    for stored in [older.to_marker().unwrap(), unnamed] {
+        let mut witness = seen_by(WITNESS, &latest);
+        show(&mut witness, &stored, WITNESS);
+        let marker = written_by(&witness).unwrap();
+        assert_eq!(marker.missing.as_deref(), Some(&latest.history));
+        assert!(marker.version > stored.version);
+
+        // A later member knows only the marker, and repeats it after a second loss.
+        let mut later = seen_by(WITNESS, &marker);
+        assert_eq!(written_by(&later), None);
+        later.observe_absence();
+        assert_eq!(written_by(&later).unwrap().missing, marker.missing);
+    }
+}
+
+#[test]
+fn only_the_missing_checkpoint_or_a_newer_entry_is_written_over_its_marker() {
+    let older = checkpoint();
+    let missing = run(Some(&older), 2, &[Step::Checkpoint; 2]);
+    let sibling = run(Some(&older), 3, &[Step::Final(Content::Checkpoint); 5]);
+    let descendant = run(Some(&missing), 4, &[Step::Checkpoint]);
+    let empty = run(None, 5, &[Step::Final(Content::Empty)]);
+    let strict = Observer { defers_to_store: true, ..OBSERVER };
+
+    for (copy, observer, is_written_back, is_lost) in [
+        (&missing, strict, true, false),
+        (&descendant, strict, true, false),
+        (&older, strict, false, true),
+        (&sibling, strict, false, true),
+        (&older, OBSERVER, true, true),
+        (&empty, WITNESS, false, true),
+    ] {
+        let mut replica = seen_by(observer, copy);
+        let fork = show(&mut replica, &missing.to_marker().unwrap(), observer);
+        assert_eq!(replica.repair(FIRST_LIFE, true).is_some(), is_written_back);
+        assert_eq!(replica.is_lost(FIRST_LIFE, &kind()), is_lost);
+        assert_eq!(fork.is_some(), copy.has_state() && !is_written_back);
+    }
+}
+
+#[test]
+fn marker_of_its_own_unacknowledged_write_does_not_stop_the_holder() {
+    let mut replica = Replica::default();
+    run_on(&mut replica, 1, &[Step::Checkpoint]);
+    let mut writer = Writer::new(&replica, FIRST_LIFE);
+    let pending = writer.append(&mut replica, draft(Step::Checkpoint), author(1), None).unwrap();
+
+    let strict = Observer { defers_to_store: true, ..OBSERVER };
+    assert_eq!(show(&mut replica, &pending.to_marker().unwrap(), strict), None);
+    assert!(replica.has_state() && !replica.is_lost(FIRST_LIFE, &kind()));
+}

@@ -1,7 +1,8 @@
 //! A member announces a checkpoint that the store has lost (R9).
 
 use super::{
-    state_loss::{node, roll_back, strict, waits_for, witness, write},
+    checkpoints::{forks, losses},
+    state_loss::{node, roll_back, strict, waits_for, witness, write, write_back},
     *,
 };
 use crate::{
@@ -72,6 +73,69 @@ fn accepted_loss_delays_no_later_process() {
     for solo in [newcomer(&later), later] {
         assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"1"[..]));
     }
+}
+
+/// Returns a member that has marked the second checkpoint of a child as missing, and the record of the first.
+fn after_wipe(config: &Config) -> (TestNode, String, Record) {
+    let (mut survivor, child, [older, _]) = witness(config);
+    survivor.store.clear();
+    roll_back(&mut survivor);
+    (survivor, child, older)
+}
+
+/// Returns a member that has run the child until its first checkpoint, and then finds the store of `survivor`.
+fn returning_holder(config: &Config, survivor: &TestNode, child: &str) -> TestNode {
+    let mut holder = node(config);
+    holder.running(child);
+    holder.keeps(child, 1, b"1");
+
+    holder.store = survivor.store.clone();
+    roll_back(&mut holder);
+    holder
+}
+
+#[test]
+fn returning_holder_retains_its_older_checkpoint_and_waits() {
+    let (survivor, child, _) = after_wipe(&strict());
+    let mut holder = returning_holder(&strict(), &survivor, &child);
+    assert_eq!(holder.stopped[0].2, StopReason::Superseded);
+    holder.exit(&child, ExitReason::Normal);
+    holder.advance(MINUTE);
+
+    assert_eq!((holder.started.len(), forks(&holder)), (1, vec![("1".into(), None)]));
+    for solo in [newcomer(&holder), holder] {
+        assert!(waits_for(&solo, &child).unwrap().contains("missing"));
+    }
+}
+
+/// A member of 0.8.0 writes any copy over the marker.
+#[test]
+fn older_checkpoint_that_replaces_the_marker_does_not_end_the_wait() {
+    let (survivor, child, older) = after_wipe(&strict());
+    let mut later = newcomer(&survivor);
+    write_back(&mut later, &child, older);
+    later.advance(MINUTE);
+
+    for solo in [newcomer(&later), later] {
+        assert!(solo.started.is_empty());
+        assert!(waits_for(&solo, &child).unwrap().contains("missing"));
+    }
+}
+
+#[test]
+fn available_child_reports_the_loss_if_an_older_checkpoint_replaces_the_marker() {
+    let (survivor, child, older) = after_wipe(&Config::default());
+    let mut later = node(&Config::default());
+    later.join("b");
+    later.store = survivor.store;
+    later.event(membership::Event::Shared(later.store.clone().into_iter().collect()));
+    later.report("b", &child, ReportPhase::Running);
+
+    write_back(&mut later, &child, older);
+    later.down("b", DownReason::Left);
+    later.advance(MINUTE);
+    assert_eq!(later.started[0].inherited.as_deref(), Some(&b"1"[..]));
+    assert_eq!(losses(&later), 1);
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub(super) fn write(solo: &mut TestNode, child: &str, record: &Record) {
 }
 
 /// Writes `record` as another member does that has a copy of it: with a stamp above the stored one.
-fn write_back(solo: &mut TestNode, child: &str, mut record: Record) {
+pub(super) fn write_back(solo: &mut TestNode, child: &str, mut record: Record) {
     record.stamp.version.hlc = solo.store[&state_key(&id(child))].stamp.version.hlc + 1;
     write(solo, child, &record);
 }

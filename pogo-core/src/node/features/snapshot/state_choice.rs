@@ -117,13 +117,18 @@ impl Inspect<'_> {
                 .child(id)
                 .and_then(|it| it.waits_for)
                 .is_some_and(|reason| reason == STATE_IS_MISSING);
+
+        // A member may be about to announce the lost checkpoint.
+        let lost = child.stored().replica().and_then(|it| it.lost_sequence(child.life()));
+        let announced = child.released_state().max(child.unused_state()).max(lost);
+
         Some(StateQuery {
             id: id.clone(),
             kind,
             is_lost,
             life: child.life(),
             boot: self.node().boot,
-            announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),
+            announced: announced.unwrap_or_default().get(),
             idle: child.activation().state.map(crate::id::StateSequence::get),
             highest_decision: child.stored().replica().map_or(0, |it| it.highest_decision),
             forks: self.node().forks.of(id).unresolved(child).map(|(_, it)| it.branch).collect(),
