@@ -2,7 +2,7 @@
 //!
 //! Members that know the same two records derive the same repair, and any later change outranks it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{desired::Desired, version::Form, write::finished};
 use crate::{
@@ -21,6 +21,8 @@ pub(in crate::node) struct Context<'a> {
     pub(in crate::node) is_ordered: bool,
     /// Whether the child has a state record, which may be a tombstone.
     pub(in crate::node) has_history: bool,
+    /// How long a stop is remembered (R19).
+    pub(in crate::node) retention: Duration,
     /// The newest known manifest of each set.
     pub(in crate::node) sets: &'a BTreeMap<SetName, (Manifest, Record)>,
 }
@@ -50,7 +52,7 @@ pub(in crate::node) fn merge(
             return Some(rebased);
         }
         // Even with compare-and-set, records diverge after data loss or in a partition of `memory://`.
-        if let Some(combined) = combine_pause(known, incoming) {
+        if let Some(combined) = combine_pause(known, incoming, context.retention) {
             return Some(combined);
         }
     }
@@ -133,7 +135,7 @@ fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
 }
 
 /// Combines a pause or resume with a concurrent replacement or restart, so that both take effect (R32).
-fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
+fn combine_pause(known: &Desired, incoming: &Desired, retention: Duration) -> Option<Record> {
     let new = incoming.activation()?;
     let version = incoming.version;
     let old = known.activation().unwrap_or_default();
@@ -148,8 +150,14 @@ fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
     }
 
     let theirs = incoming.value()?;
-    // A child that was stopped and started again is another child.
-    let is_same_child = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
+    let is_direct = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
+    let reverts_spec = reverts_spec && is_direct;
+
+    // A child that was stopped and started again is another child. Its record names that stop, unless the retention has passed.
+    let delay =
+        Duration::from_millis(version.hlc.saturating_sub(old.toggled_at.map_or(0, u64::from)));
+    let is_same_child = is_direct || (delay < retention && !incoming.life().excludes(known.life()));
+
     let base = if reverts_spec { known.value()? } else { theirs };
     let activation = new.with_later_pause(old);
     let is_needed = reverts_spec || activation != new;

@@ -122,6 +122,7 @@ impl Node {
             id,
             is_ordered: self.session.has_compare_and_set(),
             has_history,
+            retention: self.config.retention,
             sets: &self.sets,
         }
     }

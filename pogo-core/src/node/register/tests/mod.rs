@@ -42,6 +42,16 @@ fn latest_pause_or_resume_and_a_concurrent_replacement_both_take_effect() {
 }
 
 #[test]
+fn latest_pause_or_resume_outlasts_any_sequence_of_concurrent_changes() {
+    let ops = [Op::Overwrite, Op::Restart, Op::Pause, Op::Resume];
+    Model::new(&ops, Clocks::Synchronized).explore(true, max_operations(), |ops, last| {
+        let toggle = ops.iter().rfind(|it| matches!(it, Op::Pause | Op::Resume));
+        let is_paused = suspension_of(last.unwrap()) == Some(Suspension::Paused);
+        assert_eq!(is_paused, toggle == Some(&Op::Pause), "{ops:?}");
+    });
+}
+
+#[test]
 fn hold_and_its_release_undo_no_change_of_a_client() {
     let ops = [Op::Hold, Op::Release, Op::Pause, Op::Replace];
     Model::new(&ops, Clocks::Synchronized).explore(true, max_operations(), |ops, last| {

@@ -3,7 +3,7 @@
 //! Any replica may perform any operation that applies to its copy. Any record that was ever written may reach any
 //! replica at any time, and so may the manifests.
 
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc, time::Duration};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -29,6 +29,8 @@ const REPAIRS_BEFORE_MANIFEST: u8 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Op {
     Replace,
+    /// Replaces the spec with `start_or_replace`.
+    Overwrite,
     Restart,
     Pause,
     Resume,
@@ -207,7 +209,13 @@ impl Model {
             return *result;
         }
         let sets = self.manifests(revision);
-        let context = Context { id: &self.id, is_ordered: false, has_history: false, sets: &sets };
+        let context = Context {
+            id: &self.id,
+            is_ordered: false,
+            has_history: false,
+            retention: Duration::MAX,
+            sets: &sets,
+        };
         let repair = merge(self.record(known), self.record(incoming).unwrap(), context);
         let result = repair.map_or(incoming, |repair| {
             assert!(Some(repair.stamp) > self.stamp(incoming));
@@ -300,6 +308,7 @@ impl Model {
         let replacement = self.spec(position);
         let intent = match op {
             Op::Replace => Intent::Put(&replacement, Put::Replace),
+            Op::Overwrite => Intent::Put(&replacement, Put::Start),
             Op::Restart => Intent::Put(spec, Put::Restart),
             Op::Pause => transition(Transition::Pause)?,
             Op::Resume => transition(Transition::Resume)?,

@@ -1,6 +1,6 @@
 //! The record that one change or repair writes, given the known record.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::super::*;
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
 };
 
 const BOOT: BootId = BootId::from_random(1);
+const RETENTION: Duration = Duration::from_secs(60);
 
 fn id() -> ChildId {
     "c".parse().unwrap()
@@ -37,16 +38,19 @@ fn known(record: Record) -> Desired {
     Desired::new(record, value, Timestamp::ZERO)
 }
 
-fn written(intent: Intent<'_>, over: Option<&Desired>, time: u64) -> Desired {
-    let writer = Writer {
+const fn writer(time: u64) -> Writer {
+    Writer {
         boot: BOOT,
         time,
         lists_child: false,
         is_outranked: false,
         prior_grace: None,
         previous_end: None,
-    };
-    known(write(intent, over, &writer).unwrap().0)
+    }
+}
+
+fn written(intent: Intent<'_>, over: Option<&Desired>, time: u64) -> Desired {
+    known(write(intent, over, &writer(time)).unwrap().0)
 }
 
 fn put(spec: &Arc<ChildSpec>, put: Put<'_>, over: &Desired) -> Desired {
@@ -76,8 +80,14 @@ fn repair(
         (set(), (manifest, record))
     });
     let sets: BTreeMap<_, _> = manifest.into_iter().collect();
-    merge(ours, incoming, Context { id: &id(), is_ordered: false, has_history: true, sets: &sets })
-        .map(known)
+    let context = Context {
+        id: &id(),
+        is_ordered: false,
+        has_history: true,
+        retention: RETENTION,
+        sets: &sets,
+    };
+    merge(ours, incoming, context).map(known)
 }
 
 #[test]
@@ -141,6 +151,26 @@ fn combined_pause_names_the_record_that_it_replaces() {
     let replaced = written(Intent::Put(&spec(2), Put::Replace), Some(&child), 300);
     let combined = repair(Some(&paused), &replaced, None).unwrap();
     assert_eq!(combined.value().unwrap().over, Some(replaced.version));
+}
+
+#[test]
+fn pause_does_not_apply_to_a_child_that_was_stopped_and_started_again() {
+    let child = written(Intent::Put(&spec(1), Put::Start), None, 100);
+    let paused = put(&spec(1), Put::Transition(Transition::Pause), &child);
+    let stopped = written(Intent::Stop, Some(&child), 300);
+    let is_paused = |replaced: Option<&Desired>, time| {
+        let started = written(Intent::Put(&spec(2), Put::Start), replaced, time);
+        let previous_end = started.previous_end();
+        let writer = Writer { previous_end, ..writer(time + 1) };
+        let restart = Intent::Put(&spec(2), Put::Restart);
+        let restarted = known(write(restart, Some(&started), &writer).unwrap().0);
+        repair(Some(&paused), &restarted, None).is_some()
+    };
+
+    assert!(is_paused(Some(&child), 400));
+    assert!(!is_paused(Some(&stopped), 400));
+    // The tombstone has been collected.
+    assert!(!is_paused(None, 60_300));
 }
 
 #[test]
