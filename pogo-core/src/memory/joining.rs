@@ -99,6 +99,7 @@ impl Hub {
             is_reading: true,
             losses: self.losses,
             waiting: BTreeSet::new(),
+            expired: BTreeSet::new(),
             hold_counter: 0,
         };
         let up = Event::MemberUp(state.info());

@@ -108,6 +108,10 @@ impl Hub {
     pub(super) fn free_claims(&mut self, at: Timestamp, session: SessionId) {
         let freed = self.claims.release_all(session);
         self.notify_all_free(at, &freed);
+
+        if let Some(state) = self.sessions.get_mut(&session) {
+            state.expired.extend(freed);
+        }
     }
 
     pub(super) fn notify_all_free(&mut self, at: Timestamp, freed: &BTreeSet<Key>) {

@@ -214,13 +214,17 @@ impl Hub {
         let writer = self.open_session(session)?;
         let side = writer.side;
         let name = writer.id.name.clone();
-        // As in a real store, a strict child cannot store state where it cannot renew its claim.
+
+        // As in a real store, a strict child cannot store state where it cannot renew its claim, even after that has expired.
         let is_claimed = |put: &Put| {
-            claim_of_state(&put.key).is_some_and(|it| self.claims.is_held_by(session, &it))
+            claim_of_state(&put.key).is_some_and(|it| {
+                self.claims.is_held_by(session, &it) || writer.expired.contains(&it)
+            })
         };
         if side != self.sides.authority && puts.iter().any(is_claimed) {
             return Err(unavailable("the claims are on the other side of a partition"));
         }
+
         let cas = self.config.compare_and_set;
         let table = self.sides.table(side);
         let mut outcomes = Vec::with_capacity(puts.len());

@@ -49,6 +49,8 @@ pub(super) struct Session {
     pub(super) losses: u64,
     /// The claims that this session tried to acquire while another held them.
     pub(super) waiting: BTreeSet<Key>,
+    /// The claims that this session has lost with its lease.
+    pub(super) expired: BTreeSet<Key>,
     /// A guardian can expel the session only if it knows this counter or a higher one (R50).
     pub(super) hold_counter: u64,
 }

@@ -48,8 +48,6 @@ struct Writer {
     run: RunId,
     is_exclusive: bool,
     is_start_first: bool,
-    /// When its process became a member.
-    joined: Timestamp,
     /// When its member decided to run the child.
     decided: Timestamp,
     started: Timestamp,
@@ -334,17 +332,8 @@ impl Checkpoints {
         // Unlike a checkpoint, the final state of an idle stop does not make a history longer.
         let may_tie = self.backend != BackendKind::Store
             && writer.durable().all(|it| Some(it.state) == writer.final_state);
-        // A partition of the hub lets a fenced instance store its final state. A new process cannot count that crash.
-        let is_uncounted = self.backend == BackendKind::Hub
-            && history.source_of(inherited).is_some_and(|source| {
-                source.final_state == inherited
-                    && source.inherited == writer.inherited
-                    && source.started < writer.joined
-            });
-
-        let has_rival = is_uncounted || history.writers.iter().any(has_forked);
         Allowance::ReplacedState.when(is_replaced)
-            | Allowance::ForkedHistory.when(may_tie && has_rival)
+            | Allowance::ForkedHistory.when(may_tie && history.writers.iter().any(has_forked))
     }
 
     fn check_ack(&self, checkpoint: &Checkpoint, picture: &Picture) -> Result<(), Violation> {
@@ -474,11 +463,6 @@ impl Law for Checkpoints {
                 self.check_start(now, started, picture)?;
                 let history = self.histories.entry(started.child.clone()).or_default();
                 history.writers.push(Writer {
-                    joined: picture
-                        .hosts
-                        .get(&started.host)
-                        .and_then(|host| host.view.get(&host.boot).copied())
-                        .unwrap_or_default(),
                     host: started.host.clone(),
                     boot: started.boot,
                     run: started.run,

@@ -125,6 +125,20 @@ fn claims_stay_with_the_largest_side() {
 }
 
 #[test]
+fn isolated_holder_stores_no_state_even_after_its_claim_has_expired() {
+    let (mut fixture, a, _, _) = held();
+    fixture.enter("c", 3);
+    fixture.hub.partition(fixture.now, &[names(&["a"])]);
+    let put = Put { key: key("state/c"), record: record(1, 1, Some("v")), expect: Expect::Newer };
+
+    for seconds in [0, 60] {
+        fixture.pass(Duration::from_secs(seconds));
+        let answer = fixture.ask(a, &MembershipRequest::Put(vec![put.clone()]));
+        assert!(matches!(answer, Answer::Failed(_)), "{answer:?}");
+    }
+}
+
+#[test]
 fn lowest_name_breaks_a_tie_between_equal_sides() {
     let (mut fixture, a, b, first) = held();
     fixture.hub.partition(fixture.now, &[names(&["b"]), names(&["a"])]);
