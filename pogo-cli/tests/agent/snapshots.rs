@@ -98,7 +98,7 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
     source.expect(0, &["snapshot", "save", &file]);
 
     let target = Service::start(member("interrupted-restore", "a").kind(Account::kind(())));
-    let is_reported = || target.run(&["status"]).1.contains("unfinished-restore");
+    let is_reported = |target: &Service| target.run(&["status"]).1.contains("unfinished-restore");
     interrupt_restore(&target, &file);
     target.expect(0, &["snapshot", "restore", &file, "--dry-run"]);
     target.expect(0, &["snapshot", "restore", &file, "--id", "account/ada"]);
@@ -113,18 +113,20 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
     }
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
     let partial = target.expect(1, &["snapshot", "restore", &file, "--allow-inexact"]);
-    assert!(partial.contains("FILE.previous") && is_reported(), "{partial}");
+    assert!(partial.contains("FILE.previous") && is_reported(&target), "{partial}");
     let file = format!("{file}.previous");
     target.expect(0, &["snapshot", "restore", &file]);
-    assert_eq!((is_reported(), target.deposit("bob", 0)), (false, 100));
+    assert_eq!((is_reported(&target), target.deposit("bob", 0)), (false, 100));
 
+    // In a cluster that has the entities, the restore would read their states, and so fail before it begins.
+    let target = Service::start(member("abandoned-restore", "a").kind(Account::kind(())));
     interrupt_restore(&target, &file);
-    assert!(is_reported());
+    assert!(is_reported(&target));
     target.expect(2, &["snapshot", "restore", &file, "--abandon"]);
     for expected in ["is abandoned", "no restore"] {
         assert!(target.expect(0, &["snapshot", "restore", "--abandon"]).contains(expected));
     }
-    assert!(!is_reported());
+    assert!(!is_reported(&target));
 }
 
 #[test]
