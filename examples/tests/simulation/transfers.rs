@@ -17,8 +17,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How the receiver recognizes a repeated transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Deduplication {
+    /// Not at all, because each attempt has a new key.
     None,
-    /// By an idempotency key, which expires.
+    /// By an idempotency key that all attempts share. It expires.
     Key,
     /// By a list in its state.
     State,
@@ -64,9 +65,9 @@ impl Entity for Account {
         let shop = Self::named(cx.supervisor(), "shop")?;
         while let Some(number) = self.pending.pop_front() {
             let id = format!("{}-{number}", cx.name());
-            let call = shop.write(Self::receive, id.clone());
-            let call = if *cx.shared() == Deduplication::Key { call.key(id) } else { call };
-            call.await?;
+            let is_shared = *cx.shared() == Deduplication::Key;
+            let key = if is_shared { id.clone() } else { format!("{id}-{:?}", cx.now()) };
+            shop.write(Self::receive, id).key(key).await?;
         }
         // A fault in this time repeats the transfers.
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -88,9 +89,10 @@ fn transfers(seed: u64, deduplication: Deduplication) -> FaultTest {
 }
 
 #[test]
-fn transfer_without_a_key_changes_the_total() {
+fn transfer_with_a_new_key_for_each_attempt_creates_money() {
     let error = first_failure(|seed| transfers(seed, Deduplication::None));
     assert!(error.contains("constant total: the total is"), "{error}");
+    assert!(!error.contains("the total is -"), "{error}");
 }
 
 #[test]
