@@ -46,7 +46,7 @@ pub struct ChildRef<C> {
     spec: Option<Arc<ChildSpec>>,
     entity: Option<EntityMode>,
     pub(in crate::runtime) is_sharded: bool,
-    /// `C::KIND`, unless the reference has been [converted](Self::with_protocol).
+    /// `C::KIND`, unless the reference has been [converted](with_protocol).
     kind: &'static str,
     protocol: PhantomData<fn() -> C>,
 }

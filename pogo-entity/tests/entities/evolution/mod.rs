@@ -68,6 +68,7 @@ impl Site {
 /// Declares a release of the kind `c`, whose state, lines and argument all have the given fields.
 macro_rules! release {
     ($module:ident, [$($removed:literal),*], { $($(#[$mark:meta])* $field:ident),* }) => {
+        #[expect(clippy::allow_attributes, reason = "only some releases have unused methods")]
         #[allow(dead_code, reason = "no test uses every method of every release")]
         mod $module {
             use super::*;

@@ -54,8 +54,9 @@ macro_rules! release {
 
             impl Part {
                 /// Sets the fields that only this release has.
-                #[allow(unused_variables, clippy::unused_self, reason = "the older release has none")]
                 fn enrich(&mut self, value: u64) {
+                    // The older release has none.
+                    _ = (&self, value);
                     $(self.$new = value.into();)*
                 }
             }
