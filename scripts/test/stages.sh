@@ -318,11 +318,12 @@ stage_api() {
     local run=(python_tool schemathesis run pogo-http/assets/openapi.json --url "http://$address" --seed 3
         --header "Authorization: Bearer $(<"$XDG_STATE_HOME/pogo/token")"
         --continue-on-failure --phases 'examples,coverage,fuzzing' --max-examples 9)
-    # A trigger comes first, because it correctly waits 20 s for a child that cannot start.
-    "${run[@]}" --checks "not_a_server_error,$checks" --include-path-regex '/trigger$' || status=$?
+    # These come first, because they correctly wait 20 s or more for a child that cannot start or has no quorum.
+    local waiting='/trigger$|^(PUT|POST) .*/state$'
+    "${run[@]}" --checks "not_a_server_error,$checks" --include-name-regex "$waiting" || status=$?
     # Streaming routes never finish, and a drain would stop the agent.
     "${run[@]}" --checks "not_a_server_error,$checks" \
-        --exclude-path-regex '^/v1/(events|live)$|/(logs|drain|call|trigger)$' || status=$?
+        --exclude-name-regex "$waiting"'| /v1/(events|live)$|/(logs|drain|call)$' || status=$?
     # A call correctly returns a server error if the child does not reply in time.
     "${run[@]}" --checks "$checks" --include-path-regex '/call$' || status=$?
     "$program" members --http "$address"
