@@ -77,7 +77,7 @@ tests:
   api         the HTTP API matches its OpenAPI document
   alerts      every Prometheus alert fires when it should
   manifests   the Kubernetes manifests match Kubernetes' schemas
-  sim         random clusters keep every invariant in the simulator
+  sim         random clusters keep every promise and invariant in the simulator
   counts      messages, allocations, instructions and memory stay within their limits
   doctest     the code examples in the documentation
   package     the crates can be packaged (soak: examples build outside the checkout, from the packages and from git)

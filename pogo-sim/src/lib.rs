@@ -5,7 +5,8 @@
 //!
 //! * [`plan::Plan`] is a schedule of client requests and faults. [`scenario`] generates plans.
 //! * [`world`] runs a plan against real nodes and a simulated backend.
-//! * [`invariant`] checks safety during the run and liveness at its end.
+//! * [`promise`] judges a run by what users see, if its plan has a [`plan::Profile`].
+//! * [`invariant`] checks any other run: safety during the run, and liveness at its end.
 //! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
 //! * [`shrink`] minimizes a failing plan.
 //!
@@ -35,6 +36,7 @@ pub mod observation;
 pub mod observed_state;
 pub mod oracle;
 pub mod plan;
+pub mod promise;
 mod queue;
 pub mod report;
 pub mod runner;

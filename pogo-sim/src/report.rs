@@ -65,9 +65,10 @@ impl Failure {
         let Self { scenario, mode, plan, .. } = self;
         let seed = plan.seed;
         let backend = plan.options.backend;
-        let kind = match *scenario {
-            CLUSTER => format!("--mode {mode}"),
-            name => format!("--scenario {name}"),
+        let kind = match (*scenario, plan.options.profile) {
+            (_, Some(profile)) => format!("--profile {profile}"),
+            (CLUSTER, None) => format!("--mode {mode}"),
+            (name, None) => format!("--scenario {name}"),
         };
         format!("{kind} --backend {backend} --seeds {seed}..{}", seed + 1)
     }

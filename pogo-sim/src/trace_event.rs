@@ -10,7 +10,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use crate::plan::ChildPlan;
+use crate::{plan::ChildPlan, promise::UserEvent};
 
 /// The text of a [`Fact::Disturbed`] for a store that fills up or has room again.
 pub(crate) const STORE_SPACE: &str = "the free space of the store";
@@ -28,6 +28,13 @@ pub enum Fact {
     LossAccepted {
         /// The child that waits.
         child: ChildId,
+    },
+    /// A user saw an event of a child. Only the plans of a profile record these.
+    Seen {
+        /// The child's ID.
+        child: ChildId,
+        /// What the user saw.
+        event: UserEvent,
     },
     /// A process started.
     Booted {
@@ -401,6 +408,7 @@ impl Fact {
             | Self::Handled { host, .. } => Some(host),
             Self::Phase(_)
             | Self::LossAccepted { .. }
+            | Self::Seen { .. }
             | Self::Wrote { .. }
             | Self::DataLost { .. }
             | Self::CopyOpened
@@ -430,6 +438,7 @@ impl Fact {
             | Self::Wrote { child, .. }
             | Self::Absorbed { child, .. }
             | Self::LossAccepted { child }
+            | Self::Seen { child, .. }
             | Self::HandoverLost { child, .. } => Some(child),
             _ => None,
         }

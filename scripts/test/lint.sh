@@ -84,6 +84,9 @@ stage_rules() {
     none_match 'the system may reassign a released port: use pogo_conformance::free_address' \
         '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
 
+    none_match 'the promises are judged from outside the node' \
+        '\b(node|runtime|world|oracle|observation|observed_state|trace_event)::' 'pogo-sim/src/promise/*.rs'
+
     # The excluded files sleep in virtual time, except for the benchmark of overload and the cart's effect, which sleep as their work.
     # The benchmark of failovers sleeps for its warm-up and between its writes.
     if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/failover|kit/on_demand|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then

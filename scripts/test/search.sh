@@ -15,6 +15,7 @@ stage_search() {
         --no-shrink --json --save "$findings" >"$log" || status=$?
     without_plans "$log"
     summary=$(simulator_summary "$log")
+    if ! run_profiles "$first" 1000 "$findings"; then tests=fail status=1; fi
 
     # These tests run once at their default sizes. A failed one prints its seed, and its plan if it has one.
     if POGO_SOAK='' POGO_FIRST_SEED=$first PROPTEST_RNG_SEED=$first "${NEXTEST[@]}" search 2>&1 | tee "$findings/tests.log"; then
@@ -25,6 +26,6 @@ stage_search() {
 
     if ((status == 0)); then rmdir "$findings"; else echo "to repeat: POGO_FIRST_SEED=$first scripts/test.sh search"; fi
     echo "summary: $(number_in "$summary" seeds) seeds from $first, $(number_in "$summary" violations) violations;" \
-        "the random tests $tests"
+        "the profiles and the random tests $tests"
     return "$status"
 }

@@ -144,6 +144,15 @@ simulator_summary() {
     grep '"event":"summary"' "$1" | sed -E 's/"kinds":\[[^]]*\],//'
 }
 
+# Judges $2 plans of each profile by the promises, from the seed $1 on. Saves the failing plans in the directory $3.
+run_profiles() {
+    local profile status=0
+    for profile in core placement available data-loss; do
+        "$(tier_program)" sim --profile "$profile" --seeds "$1..$(($1 + $2))" --no-shrink --save "$3" || status=$?
+    done
+    return "$status"
+}
+
 stage_sim() {
     # The CPU limit catches plans that never end. `cargo bench -p pogo-sim` measures the simulator's speed.
     local program log=$LOGS/sim.json first=${POGO_FIRST_SEED:-0} max_cpu_seconds_per_seed=2 count scenario
@@ -153,6 +162,7 @@ stage_sim() {
     "$program" sim --seeds "$range" --nodes 5 --children 20 --seconds 60 --no-shrink --coverage --json \
         --save "$LOGS/failing-plans" >"$log" || [[ $? -eq 1 ]]
     without_plans "$log"
+    run_profiles "$first" $((2 * count)) "$LOGS/failing-plans"
 
     # The stage `compute` runs the first seeds of these scenarios.
     if is_soak; then

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     id::{BootId, Kind},
+    mutant::is_mutated,
     packed::RecordError,
     record::{Key, Record, Stage, Stamp, Version},
     time::WallTime,
@@ -99,13 +100,15 @@ impl Entry {
     pub(super) fn to_marker(&self) -> Option<Self> {
         let life = self.history.life;
         let history = History::root(life, Position::default(), Branch::OF_MARKER);
+        let is_named =
+            self.content == Content::Checkpoint && !is_mutated("marker names no checkpoint");
         let mut marker = Self {
             version: Version::of(life.first_clock(), author_of(&history), None),
             kind: self.kind.clone(),
             content: Content::Missing,
             history,
             alarm: None,
-            missing: (self.content == Content::Checkpoint).then(|| self.history.clone().into()),
+            missing: is_named.then(|| self.history.clone().into()),
             value: None,
         };
 

@@ -213,7 +213,6 @@ impl Laws {
         let detection = options.noticed_within() + options.failover_delay + slack;
         let knowledge = Knowledge::new(slack, detection);
         let with_retries = knowledge.allowing(Duration::from_secs(2));
-        let timely = options.request_timeout + slack + Duration::from_secs(1);
 
         let mut laws: Vec<Box<dyn Counted>> = vec![
             Box::new(b0_backend_contract::BackendContract::default()),
@@ -256,7 +255,7 @@ impl Laws {
             Box::new(s29_revival::Revival::new(knowledge.clone())),
             Box::new(s30_replacement::Replacement::new(options.backend)),
             Box::new(s31_start_limit::StartLimit::new(options.clone())),
-            Box::new(l6_requests_get_responses::Answers::new(timely)),
+            Box::new(answers(options)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning::default()),
             Box::new(duplicates_end(options, knowledge.clone())),
@@ -272,6 +271,18 @@ impl Laws {
             laws.push(Box::new(s20_duplicate_state_is_merged::Absorbed::new(knowledge)));
         }
         Self::of(laws)
+    }
+
+    /// Creates the invariants that are checked beside the promises.
+    pub(crate) fn assertions(options: &Options) -> Self {
+        Self::of(vec![
+            Box::new(b0_backend_contract::BackendContract::default()),
+            Box::new(s11_versions_only_increase::Monotone::default()),
+            Box::new(s12_local_consistency::LocalConsistency::default()),
+            Box::new(s13_legal_effects::LegalEffects::default()),
+            Box::new(s17_time_advances::TimeAdvances::default()),
+            Box::new(answers(options)),
+        ])
     }
 
     /// Creates the invariants that need no knowledge of the workload.
@@ -391,6 +402,11 @@ fn start_delay(options: &Options) -> Duration {
         BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => RETRY_TIME,
         BackendKind::Hub | BackendKind::Store => PROCESSING_TIME,
     }
+}
+
+fn answers(options: &Options) -> l6_requests_get_responses::Answers {
+    let timely = options.request_timeout + options.slack() + Duration::from_secs(1);
+    l6_requests_get_responses::Answers::new(timely)
 }
 
 fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end::DuplicatesEnd {

@@ -10,8 +10,10 @@ pub(crate) mod groups;
 mod mode;
 mod op;
 mod options;
+mod profile;
 pub(crate) mod roles;
 mod store_op;
+mod trigger;
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -25,7 +27,9 @@ pub use self::{
     mode::Mode,
     op::Op,
     options::{BackendKind, Options, parse_mode},
+    profile::Profile,
     store_op::StoreOp,
+    trigger::{Trigger, TriggeredFault},
 };
 
 /// The scenario name of randomly generated plans.
@@ -179,12 +183,14 @@ set min-members=3
 37 pause-child m0 a
 38 resume-child m1 a
 39 apply m0 2 a,b start=20ms stop=5ms
+40 after exit 3ms crash
+41 after wait 0ms pause 500ms
 ";
 
     #[test]
     fn plan_round_trips_through_text() {
         let plan: Plan = TEXT.parse().unwrap();
-        assert_eq!(plan.ops.len(), 36);
+        assert_eq!(plan.ops.len(), 38);
         assert_eq!(plan.options.latency, Duration::from_millis(3));
         let again: Plan = plan.to_string().parse().unwrap();
         assert_eq!(again, plan);

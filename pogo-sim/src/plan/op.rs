@@ -4,7 +4,9 @@ use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 use pogo_core::id::{ChildId, MemberName};
 
-use super::{ChildPlan, Defect, PlanError, StoreOp, millis, parse_millis, parse_word};
+use super::{
+    ChildPlan, Defect, PlanError, StoreOp, TriggeredFault, millis, parse_millis, parse_word,
+};
 
 /// A fault or client request in a plan.
 ///
@@ -300,6 +302,8 @@ pub enum Op {
         /// The child that the member could not run.
         child: ChildId,
     },
+    /// Crashes or pauses the member on which an event occurs next.
+    After(TriggeredFault),
 }
 
 impl fmt::Display for Op {
@@ -347,8 +351,7 @@ impl fmt::Display for Op {
             Self::CutLinks { from, to } => write!(f, "cut-link {}>{}", join(from), join(to)),
             Self::HealLinks { from, to } => write!(f, "heal-link {}>{}", join(from), join(to)),
             Self::Refuse { from, to, streams } => {
-                let only = if *streams { " streams" } else { "" };
-                write!(f, "refuse {}>{}{only}", join(from), join(to))
+                write!(f, "refuse {}>{}{}", join(from), join(to), flag(*streams, " streams"))
             }
             Self::Forget { from, to } => write!(f, "forget {}>{}", join(from), join(to)),
             Self::Clog { from, to, by } => {
@@ -357,14 +360,20 @@ impl fmt::Display for Op {
             Self::SetState { via, child } => write!(f, "set-state {via} {child}"),
             Self::SaveSnapshot { via } => write!(f, "save-snapshot {via}"),
             Self::RestoreSnapshot { via, revive } => {
-                write!(f, "restore-snapshot {via}{}", if *revive { " revive" } else { "" })
+                write!(f, "restore-snapshot {via}{}", flag(*revive, " revive"))
             }
             Self::ReplaceDisk { member, is_empty: true } => write!(f, "empty-disk {member}"),
             Self::ReplaceDisk { member, is_empty: false } => write!(f, "old-disk {member}"),
             Self::CloneDisk { from, to } => write!(f, "clone-disk {from} {to}"),
             Self::Store(op) => write!(f, "store {op}"),
+            Self::After(fault) => write!(f, "after {fault}"),
         }
     }
+}
+
+/// Returns the text of an optional last word.
+const fn flag(is_set: bool, text: &str) -> &str {
+    if is_set { text } else { "" }
 }
 
 fn join_groups(groups: &[BTreeSet<MemberName>]) -> String {
@@ -429,6 +438,7 @@ impl FromStr for Op {
             "old-disk" => Self::ReplaceDisk { member: words.id()?, is_empty: false },
             "clone-disk" => Self::CloneDisk { from: words.id()?, to: words.id()? },
             "store" => Self::Store(StoreOp::read(&mut words)?),
+            "after" => Self::After(TriggeredFault::read(&mut words)?),
             other => Self::on_links(other, &mut words)?,
         };
         if words.rest.trim().is_empty() { Ok(op) } else { Err(PlanError::word(words.rest)) }
@@ -506,7 +516,7 @@ impl<'a> Words<'a> {
         ends
     }
 
-    fn millis(&mut self) -> Result<Duration, PlanError> {
+    pub(super) fn millis(&mut self) -> Result<Duration, PlanError> {
         parse_millis(self.next()?)
     }
 

@@ -10,7 +10,7 @@ use pogo_core::{
 };
 use pogo_gossip::timing::Timing;
 
-use super::{PlanError, millis, parse_millis, parse_word};
+use super::{PlanError, Profile, millis, parse_millis, parse_word};
 use crate::store::Strength;
 
 macro_rules! options {
@@ -150,6 +150,10 @@ options! {
     costs: bool = false, "costs";
     /// The most children of the kind `sim` that start at once on one member, if there is a limit.
     max_starts: Option<NonZeroU32> = None, "max-starts";
+    /// How long the operator takes to accept the loss of a checkpoint for which a child waits.
+    operator_delay: Duration = Duration::from_secs(1), "operator-delay";
+    /// The profile that has generated the plan. If there is one, the promises judge the run, instead of most invariants.
+    profile: Option<Profile> = None, "profile";
 }
 
 /// The membership backend of a simulated cluster.

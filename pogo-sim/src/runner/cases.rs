@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use super::Case;
 use crate::{
     keyed_random::Draws,
-    plan::{BackendKind, CLUSTER, Mode},
+    plan::{BackendKind, CLUSTER, Mode, Profile},
     scenario::{
         Scenario,
-        cluster::{self, Shape},
+        cluster::{self, Shape, profiles},
     },
 };
 
@@ -22,11 +22,11 @@ pub struct Cases {
     pub source: Source,
     /// The combinations of mode and backend to cycle through.
     pub kinds: Vec<(Mode, BackendKind)>,
-    /// The range of member counts. Named scenarios ignore it.
+    /// The range of member counts. Profiles and named scenarios ignore it.
     pub nodes: RangeInclusive<u64>,
-    /// The range of child counts. Named scenarios ignore it.
+    /// The range of child counts. Profiles and named scenarios ignore it.
     pub children: RangeInclusive<u64>,
-    /// The duration of faults and requests, in seconds. Named scenarios ignore it.
+    /// The duration of faults and requests, in seconds. Profiles and named scenarios ignore it.
     pub seconds: u64,
 }
 
@@ -35,6 +35,8 @@ pub struct Cases {
 pub enum Source {
     /// Random clusters.
     Cluster,
+    /// The random plans of a profile, which the promises judge.
+    Profile(Profile),
     /// A named scenario.
     Scenario(&'static Scenario),
 }
@@ -60,11 +62,31 @@ impl Cases {
         let (mode, backend) = self.kinds.get(turn).copied().unwrap_or(first);
         match self.source {
             Source::Scenario(scenario) => Case::of_scenario(scenario, backend, seed),
+            Source::Profile(profile) => {
+                let plan = profiles::plan(profile, self.backend_of(profile, seed), seed);
+                let mode = Mode::of(plan.options.mode);
+                Case { plan, scenario: profile.name(), mode, check: None }
+            }
             Source::Cluster => {
                 let plan = cluster::plan(self.shape(mode, backend, seed), seed);
                 Case { plan, scenario: CLUSTER, mode, check: None }
             }
         }
+    }
+
+    /// Alternates between the store and gossip. `memory://` is only for tests, so it gets one seed in 21.
+    fn backend_of(&self, profile: Profile, seed: u64) -> BackendKind {
+        let preferred = match seed % 21 {
+            0 => BackendKind::Hub,
+            turn if turn % 2 == 0 => BackendKind::Store,
+            _ => BackendKind::Gossip,
+        };
+        let is_selected = |backend: &BackendKind| {
+            profile.is_on(*backend) && self.kinds.iter().any(|(_, kind)| kind == backend)
+        };
+
+        let mut backends = [preferred].into_iter().chain(Self::BACKENDS);
+        backends.find(is_selected).unwrap_or(BackendKind::Store)
     }
 
     fn shape(&self, mode: Mode, backend: BackendKind, seed: u64) -> Shape {

@@ -32,8 +32,9 @@ impl Draft {
             .lines()
             .filter(|line| !default.contains(line))
             .filter_map(|line| line.strip_prefix("set ").map(str::to_owned));
-        let is_kept =
-            |option: &String| ["settle=", "quiet="].iter().any(|it| option.starts_with(it));
+        let is_kept = |option: &String| {
+            ["settle=", "quiet=", "profile="].iter().any(|it| option.starts_with(it))
+        };
         let (kept, options) = options.partition(is_kept);
         let lines = plan.ops.iter().map(|(at, op)| Line {
             at: u64::try_from(at.as_millis()).unwrap_or(u64::MAX),

@@ -12,7 +12,7 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
 };
-use crate::{observation::Observation, plan::Op};
+use crate::{observation::Observation, plan::Op, promise::UserEvent};
 
 /// The shortest time between two changes, so that a mean of zero cannot stop virtual time.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -86,6 +86,7 @@ impl World {
         let cancels = self.draws.chance("alarm cancelled", child.as_str(), number, CANCELS);
         let at = (!cancels).then_some(due);
         self.observe(&Observation::AlarmRequested { child: child.clone(), boot, number, at });
+        self.show_in_run(host, &child, run, |_| UserEvent::AlarmChanged(number, at));
         let change = at.map_or(AlarmChange::Cancel, AlarmChange::At);
         self.handle(host, "sets alarm", Input::ChildSetsAlarm { child, run, number, change });
     }
@@ -102,6 +103,7 @@ impl World {
         let Some((process, _)) = self.process(host) else { return };
         let wall = self.clock(host).wall;
         self.observe(&Observation::AlarmDelivered { child: child.clone(), at, wall });
+        self.show_in_run(host, &child, run, |_| UserEvent::AlarmFired { due: at, clock: wall });
         if let Some(boot) = self.up(host).map(|up| up.boot) {
             self.observe(&Observation::AlarmHandling(boot, child.clone()));
         }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName, RunId},
     node::Input,
@@ -10,11 +9,13 @@ use pogo_core::{
 
 use super::{
     World,
+    children::write_state,
     events::{ChildStep, Process, SimEvent},
 };
 use crate::{
     observation::{Checkpoint, Observation},
-    plan::Op,
+    plan::{Op, Trigger},
+    promise::UserEvent,
 };
 
 /// Shortest time between two checkpoints, so that a mean of zero cannot stop virtual time.
@@ -46,7 +47,9 @@ impl World {
         let number = self.exported;
         let checkpoint = Checkpoint { child: child.clone(), boot, run, state: number };
         self.observe(&Observation::CheckpointRequested(checkpoint));
-        let state = Bytes::copy_from_slice(&number.to_le_bytes());
+        self.show_in_run(&process.host, child, run, |writer| UserEvent::Wrote(writer, number));
+
+        let state = write_state(number);
         self.handle(
             &process.host,
             "keeps",
@@ -54,12 +57,23 @@ impl World {
         );
     }
 
-    /// Acknowledges a checkpoint to the instance, if it still runs.
-    pub(super) fn kept(&mut self, host: &MemberName, child: ChildId, run: RunId, number: u64) {
-        let Some(up) = self.up(host) else { return };
+    /// Tells an instance whether its checkpoint was stored, if the instance still runs.
+    pub(super) fn answer_checkpoint(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        run: RunId,
+        number: u64,
+        is_stored: bool,
+    ) {
+        let event = if is_stored { UserEvent::Acknowledged } else { UserEvent::Refused };
+        self.show_in_run(host, &child, run, |_| event(number));
+
+        let Some(up) = self.up(host).filter(|_| is_stored) else { return };
         if up.runs.contains_key(&(child.clone(), run)) {
             let checkpoint = Checkpoint { child, boot: up.boot, run, state: number };
             self.observe(&Observation::CheckpointAcked(checkpoint));
+            self.trigger(Trigger::Checkpoint, host);
         }
     }
 }

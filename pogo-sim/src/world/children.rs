@@ -16,7 +16,8 @@ use super::{
     requests::Handler,
 };
 use crate::{
-    plan::{ChildPlan, Start, Stop, Then},
+    plan::{ChildPlan, Start, Stop, Then, Trigger},
+    promise::UserEvent,
     trace_event::{Fact, Started},
 };
 
@@ -24,6 +25,8 @@ use crate::{
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// A state size, in bytes, that exceeds the handover limit (R26).
 const HUGE: usize = limits::STATE_BYTES + 1;
+/// The length of the ID with which each state begins.
+const ID_BYTES: usize = 8;
 
 impl World {
     pub(super) fn start_child(&mut self, host: &MemberName, start: &StartChild) {
@@ -59,7 +62,20 @@ impl World {
         }));
         self.stats.starts += 1;
         self.idle.on_start(&start.child);
-        let strict = exclusivity == Exclusivity::Strict;
+        self.add_run(&process, start, plan, exclusivity);
+        if !self.start_real(host, start) {
+            self.start_scripted(process, start, plan, inherited);
+        }
+    }
+
+    fn add_run(
+        &mut self,
+        process: &Process,
+        start: &StartChild,
+        plan: ChildPlan,
+        mode: Exclusivity,
+    ) {
+        let strict = mode == Exclusivity::Strict;
         let run = Run {
             plan,
             strict,
@@ -68,15 +84,26 @@ impl World {
             stopping: false,
             handler: Handler::default(),
         };
-        if let Some(up) = self.up(host) {
+        if let Some(up) = self.current(process) {
             up.runs.insert((start.child.clone(), start.run), run);
             if strict && !std::mem::replace(&mut up.is_fenced, true) {
                 self.queue.add(self.now, SimEvent::Fence(process.clone()));
             }
         }
-        if self.start_real(host, start) {
-            return;
-        }
+        self.add_fence(&process.host, start.run, mode, plan.grace);
+    }
+
+    fn start_scripted(
+        &mut self,
+        process: Process,
+        start: &StartChild,
+        plan: ChildPlan,
+        inherited: Option<u64>,
+    ) {
+        let host = &process.host;
+        self.show_start(host, start, inherited);
+        self.trigger(Trigger::Start, host);
+
         if let Some(defect) = self.defect_of_start(host, start) {
             let step = ChildStep::Unfit(defect);
             return self.plan_step(process, &start.child, start.run, self.options.latency, step);
@@ -90,6 +117,7 @@ impl World {
     pub(super) fn absorb(&mut self, host: &MemberName, child: ChildId, run: RunId, state: &Bytes) {
         let state = read_state(state);
         self.record(Fact::Absorbed { host: host.clone(), child: child.clone(), run, state });
+        self.show_in_run(host, &child, run, |_| UserEvent::Absorbed(state));
         if let Some((process, _)) = self.process(host) {
             self.queue.add(self.now, SimEvent::Child(process, child, run, ChildStep::Merged));
         }
@@ -201,6 +229,8 @@ impl World {
         let Some(found) = up.runs.get(&(child.clone(), run)) else { return };
         let plan = found.plan;
         let is_blocked = found.stopping && matches!(plan.stop, Stop::Blocks(_));
+        let step =
+            if is_blocked || self.may_poll(&process.host, run) { step } else { ChildStep::Aborted };
         match step {
             ChildStep::Kills => {
                 self.crash(&process.host, false);
@@ -220,13 +250,9 @@ impl World {
             | ChildStep::Unfit(_)
                 if is_blocked => {}
             ChildStep::Merged => {
-                let child = child.clone();
                 let usage = StateUsage::Merged;
-                self.handle(
-                    &process.host,
-                    "uses state",
-                    Input::ChildUsesState { child, run, usage },
-                );
+                let input = Input::ChildUsesState { child: child.clone(), run, usage };
+                self.handle(&process.host, "uses state", input);
             }
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
@@ -290,8 +316,15 @@ impl World {
         exported: Option<u64>,
     ) {
         let host = &process.host;
+        if let Some(state) = exported {
+            self.show_in_run(host, child, run, |writer| UserEvent::HandedOver(writer, state));
+        }
+
         let Some(up) = self.up(host) else { return };
         let Some(ended) = up.runs.remove(&(child.clone(), run)) else { return };
+        up.fences.remove(&run);
+        self.trigger(Trigger::Exit, host);
+
         let how = reason.to_string();
         self.record(Fact::Exited { host: host.clone(), child: child.clone(), run, how, exported });
         let state = exported.map(|number| self.state_of(ended.plan, number));
@@ -327,7 +360,7 @@ impl World {
     /// Encodes a state ID as handover state, padded to the size in the plan. A state over the limit is a fault of
     /// the child, which ends when all faults heal.
     fn state_of(&self, plan: ChildPlan, number: u64) -> Bytes {
-        let number = number.to_le_bytes();
+        let number = write_state(number);
         let size = if plan.huge && !self.is_healing {
             HUGE
         } else {
@@ -351,9 +384,15 @@ const fn first_step(start: Start) -> Option<(Duration, ChildStep)> {
     }
 }
 
-/// Decodes the ID from handover state. Returns the invalid ID 0 if the state is too short.
+/// Encodes the ID of a state as JSON with a fixed length.
+pub(super) fn write_state(number: u64) -> Bytes {
+    format!("{number:ID_BYTES$}").into()
+}
+
+/// Decodes the ID of a state. Returns the invalid ID 0 if the state does not begin with one.
 pub(super) fn read_state(state: &Bytes) -> u64 {
-    state.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
+    let number = state.get(..ID_BYTES).and_then(|number| serde_json::from_slice(number).ok());
+    number.unwrap_or(0)
 }
 
 pub(super) const fn stop_reason(reason: &StopReason) -> &'static str {

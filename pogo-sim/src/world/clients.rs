@@ -233,6 +233,7 @@ impl World {
             format!("{:?}", ask.action)
         };
         self.record(Fact::Asked { host: host.clone(), request: id, what, changes: requested });
+        self.show_request(id, &ask.action);
         if let Some(member) = ask.action.cordons() {
             self.record(Fact::Cordon(member.clone()));
         }
@@ -383,6 +384,7 @@ impl World {
         // A list continues on an abandoned member, but no change of that member reaches the others.
         let is_expected = self.hosts.get(host).is_some_and(|it| !it.is_abandoned);
         let Some(call) = self.clients.calls.remove(&id).filter(|_| is_expected) else { return };
+        self.show_reply(id, &call.ask.action, reply);
         if let Reply::Drained(drained) = reply {
             let moved = drained.moved.clone();
             let stopped = drained.stopped.clone();

@@ -1,7 +1,7 @@
 //! The simulated driver: passes inputs to nodes, executes their outputs in order, and relays
 //! backend requests.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::{MemberName, RequestId},
@@ -27,6 +27,7 @@ use crate::{
     invariant::{Allowances, LOCAL_CONSISTENCY},
     observation::Observation,
     plan::BackendKind,
+    promise::UserEvent,
     trace_event::Fact,
 };
 
@@ -72,7 +73,8 @@ impl World {
             wakes_at: None,
             delivers_at: None,
             view: None,
-            runs: std::collections::BTreeMap::new(),
+            runs: BTreeMap::new(),
+            fences: BTreeMap::new(),
             stall: Stall::default(),
             is_fenced: false,
             real,
@@ -361,8 +363,8 @@ impl World {
             }
             Output::ShortenStop { child, run, grace } => self.shorten_stop(name, child, run, grace),
             Output::Absorb { child, run, state } => self.absorb(name, child, run, &state),
-            Output::Checkpointed { child, run, number, refusal: None } => {
-                self.kept(name, child, run, number);
+            Output::Checkpointed { child, run, number, refusal } => {
+                self.answer_checkpoint(name, child, run, number, refusal.is_none());
             }
             Output::BusyGranted { run, .. } => self.grant_busy(name, run),
             Output::AwaitRequests { child, run, number } => {
@@ -372,11 +374,13 @@ impl World {
             Output::AlarmDue { child, run, number, at } => {
                 self.alarm_due(name, child, run, number, at);
             }
-            Output::AlarmStored { child, number, refusal: None, .. } => {
+            Output::AlarmStored { child, run, number, refusal: None } => {
+                self.show_in_run(name, &child, run, |_| UserEvent::AlarmAcknowledged(number));
                 self.observe(&Observation::AlarmAcked(child, number));
             }
             Output::CheckChild(spec) => self.begin_check(name, spec),
-            Output::Reply(id, reply) => self.replied(name, id, &reply),
+            // After `Output::Stopped`, the clients of the process have already lost their calls.
+            Output::Reply(id, reply) if self.up(name).is_some() => self.replied(name, id, &reply),
             Output::Event(event) => self.handle_node_event(name, event),
             Output::Stopped => self.stopped(name),
             _ => {}
@@ -434,6 +438,7 @@ impl World {
     fn handle_node_event(&mut self, name: &MemberName, event: node::Event) {
         self.track_idle_state(name, &event);
         self.track_cost(&event);
+        self.show_loss(&event);
         let host = name.clone();
         match &event {
             node::Event::Bug { what } => {

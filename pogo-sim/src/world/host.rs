@@ -18,8 +18,8 @@ use pogo_core::{
 use tokio::time::Instant;
 
 use super::{
-    backend::Session, deliveries::StateRequests, events::Process, requests::Handler, stalls::Stall,
-    supervisor_handles::Handles,
+    backend::Session, deliveries::StateRequests, events::Process, fences::Fence, requests::Handler,
+    stalls::Stall, supervisor_handles::Handles,
 };
 use crate::{
     invariant::Observer,
@@ -60,6 +60,7 @@ pub(super) struct RunningProcess {
     pub(super) delivers_at: Option<Timestamp>,
     pub(super) view: Option<u64>,
     pub(super) runs: BTreeMap<(ChildId, RunId), Run>,
+    pub(super) fences: BTreeMap<RunId, Fence>,
     /// The process's pause and slowdown state.
     pub(super) stall: Stall,
     /// Whether a lease deadline check is scheduled for the process's strict instances (R16).
@@ -198,8 +199,10 @@ impl RunningProcess {
         self.handles.as_ref().is_some_and(|it| !it.tasks.is_empty())
     }
 
-    /// Passes the node's quorum deadlines to the real children, in simulation time.
+    /// Passes the node's quorum deadlines to the children. Real ones get them in simulation time.
     pub(super) fn renew_quorums(&mut self, now: Timestamp) {
+        self.renew_fences(now);
+
         let Some(real) = &mut self.real else { return };
         real.renew_quorums(self.node.inspect(), |until| {
             let is_ahead = until > self.clock.local_time(now);

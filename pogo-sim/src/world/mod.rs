@@ -23,6 +23,7 @@ mod event_delivery;
 mod events;
 mod fatal_children;
 mod fenced_writes;
+mod fences;
 mod gossip;
 mod healing;
 mod holds;
@@ -34,6 +35,7 @@ mod phases;
 mod plan_execution;
 mod real_children;
 mod rebalancing;
+mod recovery;
 mod replacements;
 mod requests;
 mod snapshots;
@@ -41,7 +43,9 @@ mod stalls;
 mod store;
 mod supervisor_handles;
 mod suspension;
+mod triggered_faults;
 mod unfit_members;
+mod user_events;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,7 +83,11 @@ use crate::{
     observation::Observation,
     observed_state::Picture,
     oracle::Oracle,
-    plan::{ChildPlan, Defect, KIND, Op, Options, Plan, groups, own_kind, roles::role_of},
+    plan::{
+        ChildPlan, Defect, KIND, Op, Options, Plan, TriggeredFault, groups, own_kind,
+        roles::role_of,
+    },
+    promise::Promises,
     queue::Queue,
     store::Strength,
     trace_event::Fact,
@@ -167,6 +175,8 @@ pub(crate) struct World {
     picture: Picture,
     oracle: Oracle,
     laws: Laws,
+    /// The checker of the promises, if the plan has a profile.
+    promises: Option<Promises>,
     watch: Watch,
     trace: Vec<(Timestamp, Fact)>,
     trace_hash: TraceHash,
@@ -216,6 +226,8 @@ pub(crate) struct World {
     crashes: crash_suspects::CrashSeries,
     lists: lists::Lists,
     holds: holds::Holds,
+    /// The faults that wait for their events, oldest first.
+    triggered_faults: Vec<TriggeredFault>,
     /// The latest snapshot that was saved.
     snapshot: Option<Rc<ClusterSnapshot>>,
 }
@@ -244,7 +256,8 @@ impl World {
             oracle: Oracle::new(options.spread(), horizon)
                 .lagging(options.lag())
                 .with_default_mode(options.mode),
-            laws: Laws::new(&options),
+            laws: invariants_of(&options),
+            promises: options.profile.map(|_| Promises::new(plan)),
             watch: Watch::new(),
             trace: Vec::new(),
             trace_hash: TraceHash::default(),
@@ -276,6 +289,7 @@ impl World {
             crashes: crash_suspects::CrashSeries::default(),
             lists: lists::Lists::new(plan),
             holds: holds::Holds::default(),
+            triggered_faults: Vec::new(),
             snapshot: None,
             options,
         }
@@ -477,6 +491,10 @@ impl World {
         let (_, up) = self.process(host)?;
         up.node.inspect().spec(child).map(ChildPlan::of_spec)
     }
+}
+
+fn invariants_of(options: &Options) -> Laws {
+    if options.profile.is_some() { Laws::assertions(options) } else { Laws::new(options) }
 }
 
 fn empty_picture(options: &Options) -> Picture {

@@ -1,7 +1,5 @@
 //! An operator who accepts the loss if a child waits for a checkpoint that no member has (R9).
 
-use std::time::Duration;
-
 use pogo_core::{
     id::{ChildId, MemberName},
     runtime::{StateChoice, Supervisor},
@@ -11,10 +9,7 @@ use super::{
     World,
     events::{Process, SimEvent},
 };
-use crate::{observation::Observation, trace_event::Fact};
-
-/// The time before the operator's first and each further attempt.
-const REACTION: Duration = Duration::from_secs(1);
+use crate::{observation::Observation, plan::Trigger, promise::UserEvent, trace_event::Fact};
 
 impl World {
     /// Schedules a decision if the member's instance of `child` waits for one.
@@ -23,7 +18,9 @@ impl World {
             && up.node.inspect().start_empty(child).is_some()
             && self.undecided.insert((process.clone(), child.clone()))
         {
-            self.queue.add(self.now + REACTION, SimEvent::StartEmpty(process, child.clone()));
+            let at = self.now + self.options.operator_delay;
+            self.queue.add(at, SimEvent::StartEmpty(process, child.clone()));
+            self.trigger(Trigger::Wait, host);
         }
     }
 
@@ -34,6 +31,7 @@ impl World {
         }
         self.observe(&Observation::StartedEmpty(child.clone()));
         self.record(Fact::LossAccepted { child: child.clone() });
+        self.show(child, UserEvent::LossAccepted);
 
         let host = process.host.clone();
         let child = child.clone();

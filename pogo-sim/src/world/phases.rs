@@ -36,6 +36,10 @@ impl World {
         let end = plan.ops.iter().map(|(at, _)| *at).max().unwrap_or_default();
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
+        if self.promises.is_some() {
+            return self.judge_recovery();
+        }
+
         let is_at_rest = self.settle() && self.settle_between_retries();
         self.lists.finish();
         self.running = self
@@ -143,7 +147,7 @@ impl World {
         self.check_all_nodes();
     }
 
-    fn check_all_nodes(&mut self) {
+    pub(super) fn check_all_nodes(&mut self) {
         let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
         for name in names {
             self.check_node(&name);

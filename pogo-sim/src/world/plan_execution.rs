@@ -78,19 +78,17 @@ impl World {
             Op::ReplaceDisk { member, is_empty } => self.backend.replace_disk(&member, is_empty),
             Op::CloneDisk { from, to } => self.backend.clone_disk(&from, &to),
             Op::Store(op) => self.operate_store(&op),
+            Op::After(fault) => self.triggered_faults.push(fault),
             Op::Start { via, children, plan } => {
                 self.submit(via, Action::Start { children, plan, mode: StartMode::Start });
             }
             Op::Replace { via, child, plan } => {
-                let children = vec![child];
                 let mode = StartMode::StartOrReplace;
-                self.submit(via, Action::Start { children, plan, mode });
+                self.submit(via, Action::Start { children: vec![child], plan, mode });
             }
             Op::Update { via, child, plan } => {
-                self.submit(
-                    via,
-                    Action::Start { children: vec![child], plan, mode: StartMode::Replace },
-                );
+                let mode = StartMode::Replace;
+                self.submit(via, Action::Start { children: vec![child], plan, mode });
             }
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
             Op::Busy { child, every } => self.begin_busy_period(child, every),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Answer, Expect, PutOutcome},
@@ -11,7 +10,10 @@ use pogo_core::{
     runtime::{Supervisor, internal},
 };
 
-use super::{World, children::read_state};
+use super::{
+    World,
+    children::{read_state, write_state},
+};
 use crate::observation::Observation;
 
 /// The replacements that one process has in progress.
@@ -38,8 +40,7 @@ impl World {
         self.observe_clock(&host, &child, state);
         let id = child.clone();
         let set = async move |member: Supervisor<()>| {
-            let result =
-                internal::set_raw_state(&member, &id, Bytes::copy_from_slice(&state.to_le_bytes()));
+            let result = internal::set_raw_state(&member, &id, write_state(state));
             (result.await.ok(), id)
         };
         let name = host.clone();

@@ -13,7 +13,7 @@ use pogo_core::{
     runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
 
-use super::{World, backend::spec_child};
+use super::{World, backend::spec_child, children::read_state};
 use crate::{
     observation::Observation,
     oracle::{ChangeIndex, Outcome, Toggle},
@@ -140,7 +140,7 @@ impl World {
         let saved = snapshot
             .filter(|_| self.application.is_none())
             .and_then(|it| internal::saved_child(&it, &child)?.saved_state());
-        let state = saved.and_then(|it| Some(u64::from_le_bytes(*it.first_chunk()?)));
+        let state = saved.as_ref().map(read_state);
         self.observe(&Observation::Restoring {
             child,
             state,

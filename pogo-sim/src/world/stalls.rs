@@ -154,6 +154,7 @@ impl World {
         self.set_real_paused(&process.host, false);
         self.record(Fact::Resumed { host: process.host.clone() });
         self.fence(process);
+        self.show_resumed_runs(&process.host);
         self.backend.resume(clock, process);
         // Handle the backlog before any new events that resuming the backend has produced.
         while let Some(event) = self.take_held(process) {
@@ -264,6 +265,18 @@ impl World {
         }
     }
 
+    /// Returns the time on the clock of a process by which its strict instances must have ended, if it has a lease.
+    pub(super) fn lease_deadline(&mut self, process: &Process) -> Option<Timestamp> {
+        let up = self.current(process)?;
+        let clock = up.clock;
+        let session = up.session?;
+        let lease = self.backend.contact(self.now, session, clock).lease?;
+
+        let margin = MIN_MARGIN.max(self.options.lease_ttl / 10);
+        let hold = self.hold_deadline(process).unwrap_or(Timestamp::MAX);
+        Some(lease.earlier_by(margin).min(hold))
+    }
+
     /// Aborts a process's strict instances if its lease is about to expire, as the real runtime
     /// does on each poll (R16). Otherwise schedules the next check.
     pub(super) fn fence(&mut self, process: &Process) {
@@ -275,7 +288,6 @@ impl World {
             return;
         }
         let clock = up.clock;
-        let session = up.session;
         // An instance that blocks its thread cannot be aborted.
         let strict: Vec<_> = up
             .runs
@@ -284,11 +296,9 @@ impl World {
             .filter(|(_, run)| !(run.stopping && matches!(run.plan.stop, Stop::Blocks(_))))
             .map(|(key, _)| key.clone())
             .collect();
-        let lease = session.and_then(|session| self.backend.contact(now, session, clock).lease);
-        let Some(lease) = lease.filter(|_| !strict.is_empty()) else { return };
-        let margin = MIN_MARGIN.max(self.options.lease_ttl / 10);
-        let hold = self.hold_deadline(process).unwrap_or(Timestamp::MAX);
-        let deadline = lease.earlier_by(margin).min(hold);
+        let Some(deadline) = self.lease_deadline(process).filter(|_| !strict.is_empty()) else {
+            return;
+        };
         if clock.local_time(now) < deadline {
             if let Some(up) = self.current(process) {
                 up.is_fenced = true;

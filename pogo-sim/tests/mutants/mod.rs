@@ -41,6 +41,9 @@ fn run(over: Over, seed: u64) -> Outcome {
     match over {
         Over::Scenario(name, backend) => run_seed(scenario::find(name).unwrap(), backend, seed),
         Over::Cluster(shape) => run_plan(&cluster::plan(shape, seed)),
+        Over::Profile(profile, backend) => {
+            run_plan(&cluster::profiles::plan(profile, backend, seed))
+        }
         Over::Plan(text) => {
             let plan: Plan = format!("seed {seed}\n{text}").parse().unwrap();
             run_plan(&plan)
@@ -113,7 +116,9 @@ fn each_mutant_violates_an_invariant_within_its_seed_budget() {
 fn mutant_table_matches_the_source_and_the_docs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut planted = BTreeSet::new();
-    for dir in ["pogo-core/src/node", "pogo-gossip/src", "pogo-sim/src/store"] {
+    for dir in
+        ["pogo-core/src/node", "pogo-core/src/history", "pogo-gossip/src", "pogo-sim/src/store"]
+    {
         collect(&root.join(dir), &mut planted);
     }
     // The mutants on that page are detected by ordinary tests, not by the simulator.

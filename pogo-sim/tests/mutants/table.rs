@@ -3,7 +3,10 @@
 use std::fmt;
 
 use pogo_core::spec::Exclusivity;
-use pogo_sim::{plan::BackendKind, scenario::cluster::Shape};
+use pogo_sim::{
+    plan::{BackendKind, Profile},
+    scenario::cluster::Shape,
+};
 
 use super::plans;
 
@@ -25,6 +28,7 @@ pub(super) struct Mutant {
 pub(super) enum Over {
     Scenario(&'static str, BackendKind),
     Cluster(Shape),
+    Profile(Profile, BackendKind),
     /// The text of a fixed plan, without a seed.
     Plan(&'static str),
 }
@@ -34,6 +38,7 @@ impl fmt::Display for Over {
         match self {
             Self::Scenario(name, backend) => write!(f, "{name}, {backend}"),
             Self::Cluster(shape) => write!(f, "cluster, {}, {}", shape.mode, shape.backend),
+            Self::Profile(profile, backend) => write!(f, "profile {profile}, {backend}"),
             Self::Plan(_) => f.write_str("dedicated plan"),
         }
     }
@@ -341,5 +346,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "a member starts more children at once than `max_starts` allows (R52)",
         STRICT,
         30,
+    ),
+    of(
+        "marker names no checkpoint",
+        "an older checkpoint ends the wait for a missing one (R9)",
+        Over::Profile(Profile::DataLoss, BackendKind::Store),
+        2_000,
+    ),
+    of(
+        "pause survives one change",
+        "two changes on the other side of a partition undo a pause (R32)",
+        Over::Profile(Profile::Available, BackendKind::Gossip),
+        2_000,
     ),
 ];

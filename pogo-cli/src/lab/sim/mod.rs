@@ -19,7 +19,7 @@ use std::{
 };
 
 use pogo_sim::{
-    plan::{self, BackendKind, PlanError},
+    plan::{self, BackendKind, PlanError, Profile},
     runner::{self, Cases, Source},
     scenario,
 };
@@ -55,6 +55,14 @@ pub(crate) enum SimError {
     Mode {
         /// The requested exclusivity mode.
         mode: plan::Mode,
+        /// The selected backend.
+        backend: BackendKind,
+    },
+    /// The profile has no plans for the selected backend.
+    #[error("the profile {profile} has no plans for {backend}: use --backend store")]
+    Profile {
+        /// The requested profile.
+        profile: Profile,
         /// The selected backend.
         backend: BackendKind,
     },
@@ -155,8 +163,14 @@ fn sizes(args: &SimArgs) -> String {
 }
 
 fn cases(args: &SimArgs) -> Result<Cases, SimError> {
+    if let Some((profile, backend)) = args.profile.zip(args.backend)
+        && !profile.is_on(backend)
+    {
+        return Err(SimError::Profile { profile, backend });
+    }
+
     let source = match &args.scenario {
-        None => Source::Cluster,
+        None => args.profile.map_or(Source::Cluster, Source::Profile),
         Some(name) => Source::Scenario(scenario::find(name).ok_or_else(|| SimError::Scenario {
             name: name.clone(),
             names: scenario::ALL.iter().map(|scenario| scenario.name).collect(),

@@ -6,7 +6,7 @@ use std::{
 
 use clap::{Args, ValueEnum, value_parser};
 use pogo_sim::{
-    plan::{self, BackendKind},
+    plan::{self, BackendKind, Profile},
     runner,
 };
 
@@ -24,6 +24,7 @@ use pogo_sim::{
 /// Examples:
 ///   pogo sim                                    run 1,000 seeds over all modes and backends
 ///   pogo sim --minutes 60 --nodes 3..=50        run for an hour with 3 to 50 members
+///   pogo sim --profile core                     check what the manual promises for singletons
 ///   pogo sim --scenario chaos --seeds 0..1000   run one scenario; an unknown name lists them all
 ///   pogo sim --plan FILE --trace c7             replay a plan and print the events of child c7
 ///   pogo sim --seeds 7 --print                  print the plan for seed 7
@@ -59,6 +60,9 @@ pub(crate) struct SimArgs {
     /// Run a named scenario instead of random clusters
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "children", "mode"])]
     pub scenario: Option<String>,
+    /// Run small plans, and judge them only by what users see: core, placement, available or data-loss
+    #[arg(long, value_name = "NAME", value_parser = profile, conflicts_with_all = ["nodes", "children", "seconds", "mode", "scenario"])]
+    pub profile: Option<Profile>,
     /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N")]
     pub jobs: Option<NonZeroUsize>,
@@ -85,7 +89,7 @@ pub(crate) struct SimArgs {
     #[arg(
         long,
         value_name = "FILE",
-        conflicts_with_all = ["seeds", "minutes", "nodes", "children", "mode", "backend", "scenario", "jobs", "print", "coverage"]
+        conflicts_with_all = ["seeds", "minutes", "nodes", "children", "mode", "backend", "scenario", "profile", "jobs", "print", "coverage"]
     )]
     pub plan: Option<PathBuf>,
     /// With --plan, print the event trace of one child, or of all children if none is given
@@ -181,6 +185,11 @@ fn backend(text: &str) -> Result<BackendKind, String> {
         .parse()
         .ok()
         .ok_or_else(|| format!("expected one of {}", names.join(", ")))
+}
+
+fn profile(text: &str) -> Result<Profile, String> {
+    let names = Profile::ALL.map(Profile::name);
+    text.parse().ok().ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 fn minutes(text: &str) -> Result<Duration, &'static str> {

@@ -121,12 +121,12 @@ impl Node {
 #[cfg(feature = "runtime")]
 impl crate::node::Inspect<'_> {
     /// Returns each quorum size in use, with the time until which this member is known to have that quorum.
-    pub(crate) fn quorum_deadlines(self) -> impl Iterator<Item = (NonZeroU32, Timestamp)> {
+    pub fn quorum_deadlines(self) -> impl Iterator<Item = (NonZeroU32, Timestamp)> {
         self.node().takeover.quorum_deadlines()
     }
 
     /// Returns the longest grace period of a quorum child after a loss of quorum, if there is a limit.
-    pub(crate) fn grace_limit(self) -> Option<std::time::Duration> {
+    pub fn grace_limit(self) -> Option<std::time::Duration> {
         self.node().takeover.liveness().backend.grace_limit()
     }
 

@@ -8,6 +8,7 @@ use super::{desired::Desired, version::Form, write::finished};
 use crate::{
     history::SpecPosition,
     id::{ChildId, SetName},
+    mutant::is_mutated,
     node::wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
@@ -156,7 +157,8 @@ fn combine_pause(known: &Desired, incoming: &Desired, retention: Duration) -> Op
     // A child that was stopped and started again is another child. Its record names that stop, unless the retention has passed.
     let delay =
         Duration::from_millis(version.hlc.saturating_sub(old.toggled_at.map_or(0, u64::from)));
-    let is_same_child = is_direct || (delay < retention && !incoming.life().excludes(known.life()));
+    let is_same_life = delay < retention && !incoming.life().excludes(known.life());
+    let is_same_child = is_direct || (is_same_life && !is_mutated("pause survives one change"));
 
     let base = if reverts_spec { known.value()? } else { theirs };
     let activation = new.with_later_pause(old);

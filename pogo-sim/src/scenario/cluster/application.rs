@@ -42,7 +42,7 @@ pub(crate) fn plan(shape: Shape, seed: u64, has_faults: bool) -> Plan {
 impl Cluster {
     fn add_faults(&mut self) {
         let further = [
-            faults::any_backend(power_failure),
+            faults::any_backend(faults::power_failure),
             faults::any_backend(member_failures::crash_loop),
             faults::gossip_only(replace_disk),
         ];
@@ -58,7 +58,7 @@ impl Cluster {
         }
         if self.builder.chance(400) {
             self.builder.now = 1 + self.builder.below(self.shape.seconds * 300);
-            outlast_failover(self);
+            faults::outlast_failover(self);
         }
         self.builder.plan.options.thaw_lag =
             Duration::from_millis(self.builder.pick(&[0, 5, 50]).unwrap_or_default());
@@ -95,28 +95,6 @@ impl Cluster {
             self.builder.op(Op::Boot(member));
             self.builder.wait(2_000, 5_000);
         }
-    }
-}
-
-fn power_failure(cluster: &mut Cluster) {
-    let at = cluster.builder.now;
-    for member in cluster.hosts.clone() {
-        cluster.builder.now = at;
-        cluster.crash(&member);
-        cluster.reboot(member);
-    }
-}
-
-/// Pauses or isolates a member until the others have had time to take over its children and change them.
-fn outlast_failover(cluster: &mut Cluster) {
-    let Some(member) = cluster.any_member() else { return };
-    let millis = 2 * cluster.detection() + 2_000 + cluster.builder.below(10_000);
-    if cluster.builder.chance(600) {
-        cluster.builder.op(Op::Pause { member, lasts: Duration::from_millis(millis) });
-    } else {
-        cluster.builder.op(Op::Cut(vec![[member].into()]));
-        cluster.builder.now += millis;
-        cluster.builder.op(Op::Heal);
     }
 }
 

@@ -105,7 +105,7 @@ fn crash_twice(cluster: &mut Cluster) {
     cluster.reboot(member);
 }
 
-fn leave(cluster: &mut Cluster) {
+pub(super) fn leave(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     let deadline = cluster.builder.duration(1, 20_000);
     let drains = cluster.builder.chance(500);
@@ -306,6 +306,29 @@ fn swizzle(cluster: &mut Cluster) {
         cluster.builder.wait(0, 3_000);
         let (from, to) = links(cluster, &member);
         cluster.builder.op(Op::Clog { from, to, by: Duration::ZERO });
+    }
+}
+
+/// Crashes all members at once.
+pub(super) fn power_failure(cluster: &mut Cluster) {
+    let at = cluster.builder.now;
+    for member in cluster.hosts.clone() {
+        cluster.builder.now = at;
+        cluster.crash(&member);
+        cluster.reboot(member);
+    }
+}
+
+/// Pauses or isolates a member until the others have had time to take over its children and change them.
+pub(super) fn outlast_failover(cluster: &mut Cluster) {
+    let Some(member) = cluster.any_member() else { return };
+    let millis = 2 * cluster.detection() + 2_000 + cluster.builder.below(10_000);
+    if cluster.builder.chance(600) {
+        cluster.builder.op(Op::Pause { member, lasts: Duration::from_millis(millis) });
+    } else {
+        cluster.builder.op(Op::Cut(vec![[member].into()]));
+        cluster.builder.now += millis;
+        cluster.builder.op(Op::Heal);
     }
 }
 

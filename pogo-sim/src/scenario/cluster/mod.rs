@@ -15,6 +15,7 @@ mod moves;
 mod non_voters;
 mod only_children;
 mod options;
+pub mod profiles;
 mod races;
 mod store;
 mod voters;
