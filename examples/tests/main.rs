@@ -102,3 +102,36 @@ async fn singleton_workers_from_a_list_need_a_quorum_at_the_start() {
     let error = builder.start().await.unwrap_err();
     assert!(matches!(error, pogo::StartError::SingletonNeedsQuorum { .. }), "{error}");
 }
+
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Stock;
+
+impl pogo::entity::Entity for Stock {
+    const KIND: &str = "stock";
+    type Shared = ();
+
+    fn handlers(on: pogo::entity::Handlers<Self>) -> pogo::entity::Handlers<Self> {
+        on
+    }
+}
+
+/// The test runs itself again with the variable, because a process cannot safely change its own environment.
+#[tokio::test]
+async fn hand_written_entity_needs_a_quorum_on_gossip_unless_loss_is_accepted() {
+    let kind = <Stock as pogo::entity::Entity>::kind(());
+    let started =
+        pogo::Supervisor::builder("shop").backend("gossip://127.0.0.1:0").kind(kind).start();
+    if env::var_os("POGO_ACCEPT_LOSS").is_some() {
+        started.await.unwrap().leave().await;
+        return;
+    }
+
+    let error = started.await.unwrap_err();
+    assert!(matches!(error, pogo::StartError::NeedsQuorum { .. }), "{error}");
+
+    let mut again = Command::new(env::current_exe().unwrap());
+    let output =
+        again.arg("unless_loss_is_accepted").env("POGO_ACCEPT_LOSS", "yes").output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("ok. 1 passed"), "{report}");
+}

@@ -108,7 +108,8 @@ pub enum StartError {
     /// A kind of entity must be linearizable, but would run in available mode without a store.
     #[error(
         "entities of the kind {kind:?} must be linearizable, which needs quorum mode on {backend}: add `quorum=N` to the \
-         URL (1 for a single member, 2 for three members), and do not make them available in `configure`"
+         URL (1 for a single member, 2 for three members), and do not make them available in `configure`; to accept that a \
+         partition loses acknowledged writes, set POGO_ACCEPT_LOSS=yes"
     )]
     NeedsQuorum {
         /// The kind.

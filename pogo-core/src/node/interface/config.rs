@@ -88,7 +88,7 @@ pub enum Consistency {
     /// and the log and `pogo status` say so.
     #[default]
     Deployment,
-    /// Like `Deployment`, but a member on which the state could fork refuses to start.
+    /// Like `Deployment`, but a member on which the state could fork refuses to start, unless it has `POGO_ACCEPT_LOSS=yes`.
     Linearizable,
     /// Reads can be outdated. On gossip and libp2p, an isolated instance also accepts writes, and its state can fork.
     ///

@@ -22,7 +22,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
 
 use crate::{
-    backend::{self, Backend, Backends, Naming},
+    backend::{self, Backend, Backends, Naming, Waiver},
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
@@ -836,6 +836,7 @@ impl<B: Backends> Builder<B> {
         for (kind, entity) in &self.config.entities {
             if entity.consistency == Consistency::Linearizable
                 && self.config.may_fork(*entity, &capabilities)
+                && !Waiver::Loss.is_given()
             {
                 return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
             }
