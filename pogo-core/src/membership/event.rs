@@ -19,7 +19,7 @@ use crate::{
 #[non_exhaustive]
 pub enum Event {
     /// Starts a full snapshot, which ends with `Synced`. Anything missing from the snapshot no
-    /// longer exists.
+    /// longer exists. It may have an outdated version of a record before the current one.
     Reset {
         /// Whether the store was wiped or restored from a backup. If so, members write missing
         /// records back instead of dropping them.

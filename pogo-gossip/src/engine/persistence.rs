@@ -14,6 +14,7 @@ impl<A: Address> Engine<A> {
     pub fn bring_back(&mut self, records: SharedStore) {
         self.bootstrap.set_restored(!records.is_empty());
         self.shared = records;
+        self.shared.mark_restored();
     }
 
     /// Enables or disables change tracking for shared records.

@@ -10,6 +10,7 @@ mod differences;
 mod limits;
 mod merkle_tree;
 mod persisted_changes;
+mod restored_specs;
 mod store;
 mod sync;
 mod tombstone_gc;

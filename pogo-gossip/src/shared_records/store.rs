@@ -20,6 +20,7 @@ use super::{
     Change, ScopedKey,
     deletion_markers::{DeletionMarkers, marked_version},
     merkle_tree::{KeyHash, Row, Tree},
+    restored_specs::RestoredSpecs,
     tombstone_gc::Watermarks,
     voter_lists,
 };
@@ -92,6 +93,7 @@ pub struct SharedStore {
     pub(super) listed_scopes: BTreeSet<Scope>,
     /// The state records that merges have replaced, each with its replacement, or `None` if tracking is disabled.
     replaced_states: Option<VecDeque<(ScopedKey, Record, Record)>>,
+    restored_specs: RestoredSpecs,
 }
 
 impl SharedStore {
@@ -118,6 +120,7 @@ impl SharedStore {
             Ordering::Equal => return Merged::Known,
             Ordering::Greater => {}
         }
+        self.restored_specs.note_replaced(&key, &entry.record, entry.arrival);
         self.arrivals += 1;
         self.has_obsolete = true;
         entry.arrival = self.arrivals;
@@ -138,6 +141,23 @@ impl SharedStore {
     /// tracking, so that replaying a data directory reviews nothing twice.
     pub(crate) fn next_replaced_state(&mut self) -> Option<(ScopedKey, Record, Record)> {
         self.replaced_states.get_or_insert_default().pop_front()
+    }
+
+    /// Notes that all records so far have come from the data directory.
+    pub(crate) fn mark_restored(&mut self) {
+        self.restored_specs = RestoredSpecs::until(self.arrivals);
+    }
+
+    /// Returns the records for a member that joins `scope`. For the first member, they begin with the specs from the data
+    /// directory that have been replaced meanwhile, unless their keys have been collected.
+    pub(crate) fn snapshot(&mut self, scope: &Scope) -> Vec<(Key, Record)> {
+        let mut records = self.restored_specs.take(scope);
+        records.retain(|(key, _)| {
+            self.get(&ScopedKey { scope: scope.clone(), key: key.clone() }).is_some()
+        });
+
+        records.extend(self.in_scope(scope).map(|(key, record)| (key.clone(), record.clone())));
+        records
     }
 
     /// Like `merge`, but borrows the record. Short values are copied, because sharing `Bytes`

@@ -103,6 +103,11 @@ pub(crate) fn spec_key(id: &ChildId) -> Key {
     Key::joined("spec/", id.as_str())
 }
 
+/// Returns whether `key` is that of a child's spec.
+pub fn is_spec_key(key: &Key) -> bool {
+    key.as_str().starts_with("spec/")
+}
+
 pub(super) fn crashes_key(id: &ChildId) -> Key {
     Key::joined("strikes/", id.as_str())
 }

@@ -152,7 +152,7 @@ impl<A: Address> Engine<A> {
             self.sessions.send_snapshot(
                 id,
                 &self.view,
-                &self.shared,
+                &mut self.shared,
                 &self.owned,
                 notices,
                 &mut self.env,

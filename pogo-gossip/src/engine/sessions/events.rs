@@ -5,7 +5,7 @@ use std::mem;
 use pogo_core::{
     id::{BootId, MemberId, Scope},
     membership::Event,
-    record::{Key, Record},
+    record::Record,
 };
 
 use super::Sessions;
@@ -101,7 +101,7 @@ impl Sessions {
         &mut self,
         id: SessionId,
         view: &View,
-        shared: &SharedStore,
+        shared: &mut SharedStore,
         owned: &OwnedStore,
         notices: Vec<Event>,
         env: &mut Env<A>,
@@ -112,8 +112,7 @@ impl Sessions {
         let mut events = vec![Event::Reset { rolled_back: false }];
         events.extend(view.members(scope).map(|member| Event::MemberUp(member.info.clone())));
 
-        let records: Vec<(Key, Record)> =
-            shared.in_scope(scope).map(|(key, record)| (key.clone(), record.clone())).collect();
+        let records = shared.snapshot(scope);
         events.extend(records.chunks(CHUNK).map(|part| Event::Shared(part.to_vec())));
 
         for member in view.members(scope).filter(|member| member.info.id.boot != session.boot) {

@@ -93,7 +93,7 @@ fn snapshot_lists_the_members_that_failed_during_the_join_and_did_not_return() {
     let id = open(&mut sessions, 1);
     sessions.buffer_failure(&scope(), &member(2), &owned);
     sessions.buffer_failure(&scope(), &member(3), &owned);
-    sessions.send_snapshot(id, &view, &SharedStore::default(), &owned, Vec::new(), &mut env);
+    sessions.send_snapshot(id, &view, &mut SharedStore::default(), &owned, Vec::new(), &mut env);
     let expected = [
         Event::Reset { rolled_back: false },
         Event::MemberUp(member(1).info),

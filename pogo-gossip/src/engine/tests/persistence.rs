@@ -103,6 +103,39 @@ fn returning_member_resurrects_no_records_after_a_rolling_restart() {
     assert_revives_nothing(&net);
 }
 
+#[test]
+fn restarted_member_sees_the_spec_on_its_disk_before_the_one_that_replaces_it() {
+    let mut net = Net::formed(3);
+    let versions = [record(BEGAN + 1, "old"), record(BEGAN + 2, "new")];
+    let write = |net: &mut Net, version: &Record| {
+        for key in ["spec/a", "other/a"] {
+            net.ask(0, put(key, version.clone()));
+        }
+    };
+
+    write(&mut net, &versions[0]);
+    let away = disk(&net, 2);
+    net.kill(2);
+    net.run(SECOND);
+    write(&mut net, &versions[1]);
+
+    let began = net.now;
+    start(&mut net, 2, &[0, 1], away);
+    let seen = |key: &str| -> Vec<Record> {
+        let batches = net.told(2, began).into_iter().filter_map(|(_, event)| match event {
+            Event::Shared(records) => Some(records.clone()),
+            _ => None,
+        });
+        batches
+            .flatten()
+            .filter(|(seen, _)| seen.as_str() == key)
+            .map(|(_, record)| record)
+            .collect()
+    };
+    assert_eq!(seen("spec/a"), versions);
+    assert_eq!(seen("other/a"), versions[1..]);
+}
+
 /// Kills host 0, writes more records, then kills the other hosts. Returns each host's stored
 /// records.
 fn stopped_one_by_one(began: u64) -> (Net, [SharedStore; 3]) {
