@@ -1,7 +1,8 @@
 //! Stores the knowledge that a store has gone back to an older checkpoint (R9).
 //!
 //! A member that has seen the lost checkpoint announces its sequence number in the spec record. A process that starts
-//! later then waits for that entry, like the first start after a wake (R32). The older checkpoint stays in the store.
+//! later then waits for that entry or reports its loss, like the first start after a wake (R32). The older checkpoint stays
+//! in the store.
 
 use crate::{
     history::Content,
@@ -15,12 +16,13 @@ use crate::{
 };
 
 impl Node {
-    /// Announces a child's lost checkpoint, if its next start may wait for it.
+    /// Announces a child's lost checkpoint, if its next start may wait for it, or may be on a process that joins much later.
     pub(in crate::node) fn announce_rollback(&mut self, id: &ChildId) {
         if self.session.is_live()
             && self.session.has_central_store()
-            && let Some(lost) = self.children.get(id).and_then(Child::unannounced_loss)
-            && self.may_await_lost_state(id)
+            && let Some(child) = self.children.get(id)
+            && let Some(lost) = child.unannounced_loss()
+            && (child.suspension().is_some() || self.may_await_lost_state(id))
             && !is_mutated("known loss is not stored")
         {
             self.with_child(id, |view| state::announce_loss(view, lost));

@@ -138,16 +138,34 @@ fn available_child_reports_the_loss_if_an_older_checkpoint_replaces_the_marker()
     assert_eq!(losses(&later), 1);
 }
 
-#[test]
-fn paused_child_stays_paused_and_waits_after_its_resume() {
-    let (mut survivor, child, [older, _]) = witness(&strict());
+/// Returns a member that has seen the store lose the latest checkpoint of a paused child.
+fn witness_of_paused_child(config: &Config) -> (TestNode, String) {
+    let (mut survivor, child, [older, _]) = witness(config);
     survivor.publish_metadata("b");
     survivor.request(Request::Pause(id(&child)));
     survivor.down("b", DownReason::Left);
     survivor.event(membership::Event::Evicted);
     survivor.input(Input::Joined { me: member_id("a"), capabilities: capabilities() });
     go_back_to(&mut survivor, &child, &older);
+    (survivor, child)
+}
 
+#[test]
+fn paused_available_child_learns_of_the_loss_on_a_later_process() {
+    let (survivor, child) = witness_of_paused_child(&Config::default());
+    let mut later = node(&Config::default());
+    later.store = survivor.store;
+    later.event(membership::Event::Shared(later.store.clone().into_iter().collect()));
+
+    later.request(Request::Resume(id(&child)));
+    later.advance(MINUTE);
+    assert_eq!(later.started[0].inherited.as_deref(), Some(&b"1"[..]));
+    assert_eq!(losses(&later), 1);
+}
+
+#[test]
+fn paused_child_stays_paused_and_waits_after_its_resume() {
+    let (survivor, child) = witness_of_paused_child(&strict());
     let mut later = newcomer(&survivor);
     assert_eq!(later.status(&child), Some(Status::Paused));
 
@@ -157,7 +175,7 @@ fn paused_child_stays_paused_and_waits_after_its_resume() {
 }
 
 #[test]
-fn loss_is_not_announced_if_the_child_never_waits() {
+fn loss_is_not_announced_if_the_child_starts_again_at_once() {
     let (mut survivor, child, [older, _]) = witness(&Config::default());
     let before = survivor.store[&spec_key(&id(&child))].clone();
 
