@@ -52,9 +52,10 @@ impl FieldNotes {
             if let Some(new) = new.iter().find(|it| it.content() != old.content()) {
                 let old = &old.name;
                 let new = &new.name;
+                // A health message is cut at 256 bytes, and its prefix takes almost half of them.
                 return Err(format!(
-                    "the stored field {old:?} is unknown, and {new:?} is new: after a renaming, keep the stored name with \
-                     `#[serde(rename = {old:?})]`; after a removal, add `removed = [{old:?}]` to the entity's attribute"
+                    "stored field {old:?} is unknown, and {new:?} is new: add \
+                     #[serde(rename = {old:?})] or removed = [{old:?}]"
                 ));
             }
         }

@@ -25,7 +25,8 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// directory of initial specs; retention), `[placement]` (`max_load`, `rebalance_delay`) and
 /// `[restart]` (backoff delays). See docs/agent/settings.md for all keys.
 ///
-/// Authentication: the HTTP API requires a bearer token unless it listens on loopback.
+/// Authentication: the HTTP API requires a bearer token. On loopback, the agent creates one that
+/// the commands of the same user find. On any other address, set `POGO_HTTP_TOKEN`.
 ///
 /// Logging: `POGO_LOG` sets the level (off, error, warn, info, debug or trace). By default, stderr
 /// shows warnings, member changes, starts and stops, HTTP change requests and program output. Set

@@ -339,7 +339,8 @@ impl Connection {
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
         match serde_json::from_slice(body) {
             Ok(Refusal { code, .. }) if code == "unauthorized" && self.uses_local_token => {
-                let error = "a token is needed, because the member has its own token or runs as another user";
+                let error = "a token is needed, and the member did not accept this user's local token: it has its \
+                             own token, runs as another user, or has another XDG_STATE_HOME";
                 ClientError::Refused { error: error.to_owned(), code }
             }
             Ok(Refusal { error, code }) => ClientError::Refused { error, code },

@@ -23,7 +23,7 @@ pub(super) fn list(items: &[Item]) -> String {
     let rows: Vec<_> = items.iter().map(row).collect();
     let table = table(["ITEM", "KIND", "HANDLER", "RESULT HANDLER", "VALUE"], &rows);
     let warning = if items.iter().any(has_unknown_sender) { UNKNOWN_SENDER } else { "" };
-    let hint = "--drop ITEM cancels a message, and removes any other item";
+    let hint = "--drop ITEM cancels a pending message, and removes any other item";
     format!("{table}\n{}{hint}\n{warning}", parked_messages(items))
 }
 

@@ -376,8 +376,7 @@ async fn save(client: &Client, file: &Path, allows_inexact: bool) -> Result<(), 
     let summary = snapshot.summary();
     let scope = snapshot.scope().map(str::to_owned);
     if let Some(reason) = snapshot.why_inexact() {
-        let remedy =
-            "nothing was written: save again when that has changed or through another member";
+        let remedy = "nothing was written: remove that cause, or save through another member";
         check_inexact(reason, allows_inexact, remedy)?;
     }
 

@@ -77,7 +77,7 @@ pub(crate) struct StateArgs {
     #[arg(long, value_name = "ITEM", value_parser = items::parse_id)]
     #[arg(conflicts_with_all = ["choose", "set", "bare", "items"])]
     drop: Option<String>,
-    /// Sends a parked message again that --items lists
+    /// Retries a parked message listed by --items
     #[arg(long, value_name = "ITEM", value_parser = items::parse_id)]
     #[arg(conflicts_with_all = ["choose", "set", "bare", "items", "drop"])]
     retry: Option<String>,

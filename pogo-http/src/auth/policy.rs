@@ -110,7 +110,7 @@ impl Policy {
                 (Some(_), _) => "invalid bearer token",
                 (None, FullAccess::LocalToken(_)) => {
                     "a token is needed: send `Authorization: Bearer TOKEN`. By default, the token is in \
-                     ~/.local/state/pogo/token of the user who runs the member"
+                     pogo/token under XDG_STATE_HOME or ~/.local/state of the user who runs the member"
                 }
                 (None, _) => "a token is needed: send `Authorization: Bearer TOKEN`",
             };

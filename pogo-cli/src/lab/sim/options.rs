@@ -60,7 +60,8 @@ pub(crate) struct SimArgs {
     /// Run a named scenario instead of random clusters
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "children", "mode"])]
     pub scenario: Option<String>,
-    /// Run small plans, and judge them only by what users see: core, placement, available or data-loss
+    /// Run small plans, and judge them only by what users see: core (singletons), placement (also
+    /// groups and limits), available (no locks) or data-loss (the store is wiped or restored)
     #[arg(long, value_name = "NAME", value_parser = profile, conflicts_with_all = ["nodes", "children", "seconds", "mode", "scenario"])]
     pub profile: Option<Profile>,
     /// Number of worker threads [default: one per CPU]
