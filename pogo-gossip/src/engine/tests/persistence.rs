@@ -122,9 +122,9 @@ fn restarted_member_sees_the_spec_on_its_disk_before_the_one_that_replaces_it() 
     let began = net.now;
     start(&mut net, 2, &[0, 1], away);
     let seen = |key: &str| -> Vec<Record> {
-        let batches = net.told(2, began).into_iter().filter_map(|(_, event)| match event {
-            Event::Shared(records) => Some(records.clone()),
-            _ => None,
+        let batches = net.told(2, began).into_iter().filter_map(|(_, event)| {
+            let Event::Shared(records) = event else { return None };
+            Some(records.clone())
         });
         batches
             .flatten()
