@@ -158,6 +158,7 @@ impl<'a> Machine<'a> {
         let is_waiting = self.is_waiting() || !self.is_stored();
         let interval = if is_waiting { WAITING_CHECK_INTERVAL } else { CLOCK_CHECK_INTERVAL };
         let due = self.next_due.and_then(|due| due.duration_since(self.due_until()).ok());
+        let queued = self.progress.queue.front().and_then(|pending| self.time_until(pending));
         let repeat =
             self.next_repeat().map(|at| at.duration_since(self.now.wall).unwrap_or_default());
         let deadline = self.execution.and_then(|it| match it.stop {
@@ -168,6 +169,7 @@ impl<'a> Machine<'a> {
         let deadline = deadline.map(|at| at.saturating_sub(self.now.mono));
         due.filter(|it| !it.is_zero())
             .into_iter()
+            .chain(queued)
             .chain(deadline)
             .chain(repeat)
             .fold(interval, Duration::min)
@@ -204,12 +206,12 @@ impl<'a> Machine<'a> {
 
     /// Returns whether a run is due and no other run is in its way.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.execution.is_none() && (self.is_active() || !self.progress.queue.is_empty())
+        self.execution.is_none() && (self.is_active() || self.has_due_run())
     }
 
     /// Marks the next queued run as active.
     pub(crate) fn prepare(&mut self, member: &MemberName) {
-        if self.is_stopping || self.is_active() {
+        if self.is_stopping || self.is_active() || !self.has_due_run() {
             return;
         }
         let Some(mut next) = self.progress.queue.pop_front() else { return };

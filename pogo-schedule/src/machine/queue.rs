@@ -35,6 +35,9 @@ impl Machine<'_> {
             self.resumed_at = self.resumed_at.min(now);
             self.is_dirty = true;
         }
+        if self.progress.active.as_ref().is_some_and(|pending| self.time_until(pending).is_some()) {
+            self.unprepare();
+        }
         if self.execution.is_some() {
             self.apply_overlap_policy();
         } else if self.apply_missed_policy() || !self.is_waiting() {
@@ -42,6 +45,19 @@ impl Machine<'_> {
             self.queue_due_times();
         }
         self.mark_delays();
+    }
+
+    /// Returns how long a queued run must still wait for its due time.
+    ///
+    /// A run is queued when it is due. However, the clock can then be set back, or a successor's clock can be behind.
+    pub(super) fn time_until(&self, pending: &Pending) -> Option<Duration> {
+        let time = pending.run.due.duration_since(self.now.wall).ok();
+        time.filter(|time| is_scheduled(pending) && !time.is_zero())
+    }
+
+    /// Returns whether the first run of the queue may start.
+    pub(super) fn has_due_run(&self) -> bool {
+        self.progress.queue.front().is_some_and(|pending| self.time_until(pending).is_none())
     }
 
     pub(super) fn set_cursor(&mut self, time: SystemTime) {

@@ -280,6 +280,24 @@ fn schedule_continues_after_a_clock_error_and_repeats_nothing() {
 }
 
 #[test]
+fn queued_run_waits_for_a_clock_that_is_behind() {
+    let schedule = every(60);
+    let mut machine = new(&schedule);
+    machine.advance(at(60));
+    let successor = resume(&schedule, &machine.state(), 57);
+
+    machine.prepare_at(60);
+    machine.checkpoint_stored();
+
+    for mut machine in [machine, successor] {
+        assert_eq!(machine.start_at(57), None);
+        assert!(!machine.is_waiting());
+        assert_eq!(machine.timeout(), Duration::from_secs(3));
+        assert_eq!(machine.run_all_at(60), [60]);
+    }
+}
+
+#[test]
 fn trigger_follows_the_overlap_policy_and_is_handled_once() {
     for (overlap, runs, grace) in [
         (Overlap::Skip, vec![], None),
