@@ -10,8 +10,10 @@ use pogo_core::{
 /// One run of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instance {
-    pub(crate) process: BootId,
-    pub(crate) run: RunId,
+    /// The process that runs the child.
+    pub process: BootId,
+    /// The number of the run within that process.
+    pub run: RunId,
 }
 
 /// An event that a user of Pogo can see. States are numbered in the order in which they are written.

@@ -6,16 +6,21 @@ use super::{Instance, UserEvent};
 
 /// The latest instance of a child, and its token.
 #[derive(Debug, Default)]
-pub(super) struct Succession(Option<(Instance, Option<FencingToken>)>);
+pub struct Succession(Option<(Instance, Option<FencingToken>)>);
 
 impl Succession {
-    pub(super) fn record(&mut self, event: &UserEvent) {
+    /// Notes an event that has happened.
+    pub fn record(&mut self, event: &UserEvent) {
         if let UserEvent::Started { instance, token, .. } = event {
             self.0 = Some((*instance, *token));
         }
     }
 
-    pub(super) fn check(&self, event: &UserEvent) -> Result<(), String> {
+    /// Judges an event before it is recorded.
+    ///
+    /// # Errors
+    /// Describes an overlap of two instances, or a token that has not increased.
+    pub fn check(&self, event: &UserEvent) -> Result<(), String> {
         let Some((latest, latest_token)) = self.0 else { return Ok(()) };
 
         match *event {

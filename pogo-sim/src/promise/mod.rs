@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 
 use pogo_core::id::ChildId;
 
-pub use self::event::{Change, Instance, UserEvent};
-use self::{
-    alarms::Alarm, exclusion::Succession, preconditions::Durability, requests::Requests,
-    states::States,
+use self::{alarms::Alarm, preconditions::Durability, requests::Requests, states::States};
+pub use self::{
+    event::{Change, Instance, UserEvent},
+    exclusion::Succession,
 };
 pub(crate) use self::{
     event::{Listed, Survey},
