@@ -3,13 +3,13 @@
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
-mod entities;
-#[cfg(test)]
 mod faults;
 #[cfg(test)]
 mod holds;
 #[cfg(test)]
 mod regressions;
+#[cfg(test)]
+mod service;
 #[cfg(test)]
 mod sessions;
 #[cfg(test)]

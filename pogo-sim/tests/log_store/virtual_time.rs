@@ -1,7 +1,7 @@
 //! The clock and the seeds of a run.
 
 use std::{
-    cell::Cell,
+    cell::RefCell,
     env, fmt,
     ops::Range,
     panic::{RefUnwindSafe, catch_unwind},
@@ -12,7 +12,7 @@ use std::{
 use pogo_core::time::{Clock, Now, Timestamp, WallTime};
 use pogo_test_support::{by_tier, first_seed};
 use tokio::{
-    runtime::Builder,
+    runtime::{Builder, Handle, Runtime},
     time::{Instant, sleep, timeout},
 };
 
@@ -22,29 +22,30 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 const START_MILLIS: u64 = 1_800_000_000_000;
 
 thread_local! {
-    /// The start of the current run, if it is traced.
-    static TRACED_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The clock of the current run, if it is traced.
+    static TRACE_CLOCK: RefCell<Option<Arc<dyn Clock>>> = const { RefCell::new(None) };
 }
 
 /// Prints a step of the run if `POGO_SESSION_SEEDS` selects a single seed.
 pub(crate) fn trace(step: fmt::Arguments<'_>) {
-    if let Some(start) = TRACED_SINCE.get() {
-        println!("{:.3} {step}", start.elapsed().as_secs_f64());
+    if let Some(now) = TRACE_CLOCK.with_borrow(|clock| Some(clock.as_ref()?.now())) {
+        println!("{:.3} {step}", now.mono.since(Timestamp::ZERO).as_secs_f64());
     }
 }
 
-/// Follows tokio's clock.
+/// Follows the clock of the runtime on which it has started.
 #[derive(Debug)]
-pub(crate) struct VirtualClock(Instant);
+pub(crate) struct VirtualClock(Instant, Handle);
 
 impl VirtualClock {
     pub(crate) fn start() -> Arc<dyn Clock> {
-        Arc::new(Self(Instant::now()))
+        Arc::new(Self(Instant::now(), Handle::current()))
     }
 }
 
 impl Clock for VirtualClock {
     fn now(&self) -> Now {
+        let _runtime = self.1.enter();
         let elapsed = self.0.elapsed();
         let millis = u64::try_from(elapsed.as_millis()).unwrap();
         Now {
@@ -59,15 +60,18 @@ pub(crate) async fn pass(time: Duration) {
     sleep(time).await;
 }
 
-/// Runs `test` on a paused clock.
-pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
+/// Returns the runtime of a new run. Its clock is paused.
+pub(crate) fn new_run() -> Runtime {
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let is_traced = requested_seeds().is_some_and(|seeds| seeds.count() == 1);
 
-    runtime.block_on(async {
-        TRACED_SINCE.set(is_traced.then(Instant::now));
-        timeout(SECOND * 600, test).await.expect("the run hangs")
-    })
+    TRACE_CLOCK.set(runtime.block_on(async { is_traced.then(VirtualClock::start) }));
+    runtime
+}
+
+/// Runs `test` on a paused clock.
+pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
+    new_run().block_on(async { timeout(SECOND * 600, test).await.expect("the run hangs") })
 }
 
 /// Runs `count` seeds, or 2,000 in the soak tier.

@@ -16,7 +16,7 @@ use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, MemberMetadata, Membership, MembershipError,
-        NameChoice, Session, Switchboard,
+        NameChoice, Session,
     },
     store::{
         JoinProgress, capabilities, lock,
@@ -24,7 +24,10 @@ use pogo_core::{
     },
 };
 
-use self::{calls::WithCalls, requests::Store};
+use self::{
+    calls::{Streams, WithCalls},
+    requests::Store,
+};
 pub(crate) use self::{
     data::digest,
     server::{Route, Server},
@@ -35,6 +38,8 @@ const NAME: &str = "log-store";
 /// The name of the default cluster and scope.
 pub(crate) const SCOPE: &str = "pogo";
 pub(crate) const TTL: Duration = Duration::from_secs(5);
+/// Exceeds every epoch that a member derives from its clock.
+const LATER_EPOCH: u64 = 10_000;
 
 /// The backend of all members in a test.
 #[derive(Debug, Default)]
@@ -43,12 +48,31 @@ pub(crate) struct Backend {
     servers: Mutex<BTreeMap<(ClusterName, Scope), Server>>,
     retained: RetainedStates,
     progress: JoinProgress,
-    switchboard: Arc<Switchboard>,
+    streams: Arc<Streams>,
 }
 
 impl Backend {
     pub(crate) fn new(seed: u64) -> Arc<Self> {
         Arc::new(Self { seed, ..Self::default() })
+    }
+
+    /// Returns a backend for the same servers that shares no memory with this one.
+    pub(crate) fn for_another_process(&self) -> Arc<Self> {
+        let servers = Mutex::new(lock(&self.servers).clone());
+        Arc::new(Self { servers, streams: Arc::clone(&self.streams), ..Self::default() })
+    }
+
+    /// Closes the call streams of a member, as the operating system does when its process ends.
+    pub(crate) fn close_streams(&self, member: &str) {
+        self.streams.close(member);
+    }
+
+    /// Sets the epoch as `pogo epoch` does, if the store has none.
+    pub(crate) async fn set_missing_epoch(&self) {
+        let store = Store { server: self.server(), member: MemberName::new("operator").unwrap() };
+        if log_store::read_epoch(&store).await.unwrap().is_none() {
+            log_store::bump_epoch(&store, Some(LATER_EPOCH)).await.unwrap();
+        }
     }
 
     pub(crate) fn server_of(&self, cluster: &ClusterName, scope: &Scope) -> Server {
@@ -96,14 +120,15 @@ impl Membership for Backend {
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let server = self.server_of(&join.cluster, &join.scope);
+        let network = server.network.clone();
         let store = Store { server, member: join.name.wished().clone() };
         let connection = store.connect(None, 0).await?;
         let session =
             log_store::join(store, connection, &join, &self.retained, &self.progress).await?;
 
-        let switchboard = Arc::clone(&self.switchboard);
-        let presence =
-            Arc::new(WithCalls { inner: session.presence, boot: join.boot, switchboard });
+        let streams = Arc::clone(&self.streams);
+        let me = session.me.clone();
+        let presence = Arc::new(WithCalls { inner: session.presence, me, streams, network });
         Ok(Session { presence, ..session })
     }
 }

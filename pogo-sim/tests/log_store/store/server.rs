@@ -17,7 +17,7 @@ use pogo_core::{
     },
     time::{Clock, Timestamp},
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{runtime::Handle, sync::Notify, time::timeout};
 
 use super::{NAME, TTL, data::Data};
 use crate::virtual_time::{MILLISECOND, VirtualClock, pass, trace};
@@ -102,6 +102,8 @@ impl State {
 pub(crate) struct Server {
     pub(crate) clock: Arc<dyn Clock>,
     pub(super) appended: Arc<Notify>,
+    /// Carries the data in flight, which neither a crash nor a freeze of its sender stops.
+    pub(super) network: Handle,
     state: Arc<Mutex<State>>,
     rng: Arc<Mutex<Rng>>,
 }
@@ -112,6 +114,7 @@ impl Server {
         Self {
             clock: VirtualClock::start(),
             appended: Arc::default(),
+            network: Handle::current(),
             state: Arc::new(Mutex::new(State { history, ..State::default() })),
             rng: Arc::new(Mutex::new(Rng::new(seed))),
         }
@@ -212,7 +215,7 @@ impl Connection {
         apply: impl FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let route = self.route();
-        let in_flight = tokio::spawn(self.clone().round_trip(route, apply));
+        let in_flight = self.server.network.spawn(self.clone().round_trip(route, apply));
         if self.server.chance(route.resets) {
             return Err(error(ErrorKind::Broken));
         }
