@@ -137,7 +137,7 @@ fn coverage_reports_states_checks_and_the_matrix() {
     assert!(output.status.success(), "{output:?}");
     let table = text(&output);
     assert!(table.contains("  two owners at once\n") && table.contains("cells reached"), "{table}");
-    assert!(table.contains("  S16 handover\n"), "{table}");
+    assert!(table.contains("  S4 no lost change\n"), "{table}");
     let events = events(&sim(&[&args[..], &["--json"]].concat()));
     assert_eq!(events[0]["event"], "coverage");
     assert!(events[0]["seeds"]["handover completed"].is_u64(), "{events:?}");

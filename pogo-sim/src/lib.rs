@@ -5,12 +5,12 @@
 //!
 //! * [`plan::Plan`] is a schedule of client requests and faults. [`scenario`] generates plans.
 //! * [`world`] runs a plan against real nodes and a simulated backend.
-//! * [`promise`] judges a run by what users see, if its plan has a [`plan::Profile`].
-//! * [`invariant`] checks any other run: safety during the run, and liveness at its end.
+//! * [`promise`] judges a run by what users see.
+//! * [`invariant`] has the assertions, and the checks for plans that have no [`plan::Profile`].
 //! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
 //! * [`shrink`] minimizes a failing plan.
 //!
-//! Comments cite invariants as S1, L1 and so on, and the rules of
+//! Comments cite promises as P1, invariants as S1, L1 and so on, and the rules of
 //! `design/algorithm/` as R1 and so on.
 //!
 //! ```
@@ -45,7 +45,6 @@ pub mod shrink;
 pub mod steady_state;
 pub mod store;
 pub mod trace_event;
-mod transfer;
 #[cfg_attr(
     not(feature = "kit"),
     expect(dead_code, unused_imports, reason = "only the test kit runs real children")

@@ -9,7 +9,7 @@ use pogo_core::{
     id::{BootId, ChildId, FencingToken, MemberName, RequestId, RunId},
     membership::MemberStatus,
     record::Stamp,
-    spec::{Exclusivity, Restart},
+    spec::Exclusivity,
     time::Timestamp,
 };
 
@@ -30,8 +30,8 @@ pub struct Picture {
     pub instances: BTreeMap<ChildId, Vec<Instance>>,
     /// The last instance of each child that exited or died with its member.
     pub last: BTreeMap<ChildId, Instance>,
-    /// How the last instance of a child on a process ended.
-    pub ended: BTreeMap<(ChildId, BootId), Ended>,
+    /// The stop reason of the last instance of a child on a process, if that was asked to stop.
+    pub ended: BTreeMap<(ChildId, BootId), Option<&'static str>>,
     /// How long after becoming ready a child can be blamed for its member's crash (R11).
     pub strike_within: Duration,
     /// The number of failures and restarts of each child, including start timeouts.
@@ -61,8 +61,8 @@ pub struct Picture {
     /// A pending reduction of `delay`: when slower round trips will have finished, and the new
     /// value.
     pub next_delay: Option<(Timestamp, Duration)>,
-    /// When the cordon of each member last changed.
-    pub cordoned: BTreeMap<MemberName, Timestamp>,
+    /// The members whose cordon has ever changed.
+    pub cordoned: BTreeSet<MemberName>,
     /// When a fault last began or ended.
     pub disturbed: Timestamp,
     /// The changes requested by each unanswered client request.
@@ -86,8 +86,6 @@ pub struct Host {
     pub reading: Option<BTreeMap<BootId, MemberStatus>>,
     /// The members in the process's placement view, with the time each was added.
     pub view: BTreeMap<BootId, Timestamp>,
-    /// When the process last learned of a new member.
-    pub gained: Timestamp,
     /// When the current pause began, if the process is paused.
     pub paused: Option<Timestamp>,
     /// When the process last resumed from a pause.
@@ -100,15 +98,6 @@ pub struct Host {
     pub was_slow: Duration,
     /// When its monotonic clock last jumped ahead.
     pub jumped: Option<Timestamp>,
-}
-
-/// How a process' last instance of a child ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ended {
-    /// The stop reason, if the instance was asked to stop.
-    pub stopping: Option<&'static str>,
-    /// When the process began to hold the child.
-    pub held: Timestamp,
 }
 
 /// An execution of a child.
@@ -128,10 +117,6 @@ pub struct Instance {
     pub token: Option<FencingToken>,
     /// The version of the spec record from which the instance started.
     pub stamp: Option<Stamp>,
-    /// When the instance started.
-    pub since: Timestamp,
-    /// When the process decided to run the child. Local restarts do not reset this.
-    pub held: Timestamp,
     /// When the instance became ready.
     pub ready: Option<Timestamp>,
     /// The stop reason, if the instance was asked to stop.
@@ -161,6 +146,11 @@ impl Picture {
         self.instances.get(child).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns whether the process `observer` considers `other` an active or draining member.
+    pub(crate) fn sees(&self, observer: BootId, other: BootId) -> bool {
+        self.hosts.values().any(|host| host.boot == observer && host.sees_member(other))
+    }
+
     /// Returns whether any process is paused or slow, so that responses may be late.
     pub fn has_stalled(&self) -> bool {
         self.hosts.values().any(|host| host.paused.is_some() || !host.slow.is_zero())
@@ -169,7 +159,7 @@ impl Picture {
     /// Records that a stop was undone (R30). The next start in this process is then a restart in place.
     pub(crate) fn undo_stop(&mut self, child: &ChildId, boot: BootId) {
         if let Some(ended) = self.ended.get_mut(&(child.clone(), boot)) {
-            ended.stopping = Some("restarted");
+            *ended = Some("restarted");
         }
     }
 
@@ -178,7 +168,7 @@ impl Picture {
     pub fn is_restart(&self, child: &ChildId, boot: BootId) -> bool {
         self.ended
             .get(&(child.clone(), boot))
-            .is_some_and(|it| matches!(it.stopping, None | Some("restarted" | "replaced")))
+            .is_some_and(|it| matches!(it, None | Some("restarted" | "replaced")))
     }
 
     /// Returns whether an instance is exempt from lease and quorum deadlines, because its process
@@ -212,28 +202,6 @@ impl Picture {
         let Some((first, last)) = self.late.get(child) else { return false };
         let jumped = self.jumped_since_late.get(child).copied().unwrap_or_default();
         last.since(*first).mul_f64(1.01) + jumped >= timeout
-    }
-
-    /// Returns the changes that may take effect at this event. A change can take effect as early as
-    /// its request or as late as its reply.
-    pub(crate) fn changes_by<'a>(&'a self, fact: &'a Fact) -> &'a [Change] {
-        match fact {
-            Fact::Asked { changes, .. } => changes,
-            Fact::Replied { host, request, .. } => {
-                self.open.get(&(host.clone(), *request)).map_or(&[], Vec::as_slice)
-            }
-            _ => &[],
-        }
-    }
-
-    /// Returns the child whose final run ends with this fact, if any (R4).
-    pub(crate) fn completed_by<'a>(&self, fact: &'a Fact) -> Option<&'a ChildId> {
-        let Fact::Exited { host, child, run, how, .. } = fact else { return None };
-        let instance = self.of(child).iter().find(|it| it.host == *host && it.run == *run)?;
-        let has_succeeded = instance.stopping.is_none() && how == "ended normally";
-        let restart = instance.plan.restart;
-        (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded))
-            .then_some(child)
     }
 
     /// Returns the children that have more than one instance.
@@ -280,13 +248,7 @@ impl Picture {
             Fact::Booted { host, boot } => {
                 self.hosts.insert(host.clone(), Host::new(*boot));
             }
-            Fact::Joined { host } => {
-                // A rejoining member restores any cordons that the store has lost (R15).
-                if self.hosts.get(host).is_some_and(|host| host.synced) {
-                    self.renew_cordons(now);
-                }
-                self.join(host);
-            }
+            Fact::Joined { host } => self.join(host),
             Fact::Leaving { host, .. } => self.with_host(host, |host| host.leaving = true),
             Fact::Crashed { host, .. } | Fact::Abandoned { host, .. } => {
                 self.disturbed = now;
@@ -305,11 +267,7 @@ impl Picture {
                 self.doubt(now, Some(host));
                 self.with_host(host, |host| host.joined = false);
             }
-            Fact::Disturbed(_) => {
-                self.disturbed = now;
-                self.renew_cordons(now);
-            }
-            Fact::Twin { .. } | Fact::DataLost { .. } => self.disturbed = now,
+            Fact::Disturbed(_) | Fact::Twin { .. } | Fact::DataLost { .. } => self.disturbed = now,
             Fact::Delayed(delay) => {
                 // Messages in flight keep the delay that applied when they were sent. Further
                 // changes must not extend the time for which an earlier, longer delay counts.
@@ -319,7 +277,7 @@ impl Picture {
                 self.delay = self.delay.max(*delay);
                 self.disturbed = now;
             }
-            Fact::Cordon(member) => drop(self.cordoned.insert(member.clone(), now)),
+            Fact::Cordon(member) => _ = self.cordoned.insert(member.clone()),
             _ => {}
         }
     }
@@ -350,7 +308,6 @@ impl Picture {
             _ => return,
         }
         self.disturbed = now;
-        let was_divided = self.divided;
         let is_whole = self.unlinked.is_empty() && self.clogged.is_empty();
         self.divided = self.cut || !is_whole || !self.forgotten.is_empty();
         if self.divided {
@@ -358,15 +315,6 @@ impl Picture {
         } else {
             self.doubtful.clear();
         }
-        // When the partition changes, a member that switches sides learns of new cordons.
-        if was_divided || !self.divided {
-            self.renew_cordons(now);
-        }
-    }
-
-    /// Marks all cordons as just changed, because an unreachable member may learn of them only now.
-    fn renew_cordons(&mut self, now: Timestamp) {
-        self.cordoned.values_mut().for_each(|changed| *changed = now);
     }
 
     fn apply_to_process(&mut self, now: Timestamp, fact: &Fact) {
@@ -380,11 +328,9 @@ impl Picture {
                     host.paused = None;
                     host.resumed = Some(now);
                 });
-                self.renew_cordons(now);
             }
             Fact::Slowed { host, by } => {
                 self.doubt(now, Some(host));
-                self.renew_cordons(now);
                 self.with_host(host, |host| {
                     if *by < host.slow {
                         host.sped_up = Some(now);
@@ -413,14 +359,11 @@ impl Picture {
             Fact::Synced { host } => self.with_host(host, |host| {
                 host.synced = true;
                 if let Some(read) = host.reading.take() {
-                    if read.keys().any(|boot| !host.sees.contains_key(boot)) {
-                        host.gained = now;
-                    }
                     host.sees = read;
                 }
             }),
             Fact::Sees { host, boot, status, .. } => {
-                self.with_host(host, |host| host.see(now, *boot, *status));
+                self.with_host(host, |host| host.see(*boot, *status));
             }
             Fact::Views { host, members } => self.with_host(host, |host| {
                 let old = std::mem::take(&mut host.view);
@@ -439,13 +382,10 @@ impl Picture {
                 if self.divided {
                     self.doubtful.insert((started.child.clone(), started.boot));
                 }
-                let mut instance = Instance::new(now, started);
-                let before = self.ended.get(&(started.child.clone(), started.boot));
-                let is_restart = self.is_restart(&started.child, started.boot);
-                if let Some(before) = before.filter(|_| is_restart) {
-                    instance.held = before.held;
-                }
-                self.instances.entry(started.child.clone()).or_default().push(instance);
+                self.instances
+                    .entry(started.child.clone())
+                    .or_default()
+                    .push(Instance::new(started));
             }
             Fact::Ready { host, child, run } => {
                 self.with_instance(host, child, *run, |instance| instance.ready = Some(now));
@@ -521,8 +461,7 @@ impl Picture {
         let Some(instances) = self.instances.get_mut(child) else { return };
         if let Some(ended) = instances.iter().rev().find(|instance| ends(instance)) {
             self.last.insert(child.clone(), ended.clone());
-            let Instance { boot, stopping, held, .. } = *ended;
-            self.ended.insert((child.clone(), boot), Ended { stopping, held });
+            self.ended.insert((child.clone(), ended.boot), ended.stopping);
         }
         instances.retain(|instance| !ends(instance));
         if instances.is_empty() {
@@ -588,7 +527,6 @@ impl Host {
             sees: BTreeMap::new(),
             reading: None,
             view: BTreeMap::new(),
-            gained: Timestamp::ZERO,
             paused: None,
             resumed: None,
             sped_up: None,
@@ -598,10 +536,7 @@ impl Host {
         }
     }
 
-    fn see(&mut self, now: Timestamp, boot: BootId, status: Option<MemberStatus>) {
-        if self.reading.is_none() && status.is_some() && !self.sees.contains_key(&boot) {
-            self.gained = now;
-        }
+    fn see(&mut self, boot: BootId, status: Option<MemberStatus>) {
         let seen = self.reading.as_mut().unwrap_or(&mut self.sees);
         match status {
             Some(status) => {
@@ -613,13 +548,6 @@ impl Host {
         }
     }
 
-    /// Returns how much slowness can delay a child's start on this process. The delay applies three
-    /// times: to the triggering event, the status acknowledgement and the start itself.
-    pub fn starts_late_by(&self, now: Timestamp) -> Duration {
-        let is_behind = self.sped_up.is_some_and(|at| now <= at + self.was_slow * 3);
-        3 * if is_behind { self.slow.max(self.was_slow) } else { self.slow }
-    }
-
     /// Returns whether this process sees the process `boot` as active or draining.
     pub fn sees_member(&self, boot: BootId) -> bool {
         matches!(self.sees.get(&boot), Some(MemberStatus::Active | MemberStatus::Draining))
@@ -628,7 +556,7 @@ impl Host {
 
 impl Instance {
     /// Creates an instance from its start event.
-    pub(crate) fn new(now: Timestamp, started: &Started) -> Self {
+    pub(crate) fn new(started: &Started) -> Self {
         Self {
             host: started.host.clone(),
             boot: started.boot,
@@ -637,8 +565,6 @@ impl Instance {
             exclusivity: started.exclusivity,
             token: started.token,
             stamp: started.record.map(|(stamp, _)| stamp),
-            since: now,
-            held: now.earlier_by(started.decided),
             ready: None,
             stopping: None,
             told: None,

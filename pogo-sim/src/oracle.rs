@@ -52,8 +52,6 @@ pub struct Oracle {
     waits: Vec<(Timestamp, ChildId, MemberName)>,
     /// The children that may have to wait because they ran at successive crashes (R11).
     pub(crate) suspects: BTreeSet<ChildId>,
-    /// The cost that a member has last listed for each child.
-    pub(crate) costs: crate::observation::Costs,
 }
 
 /// One requested change of one child.

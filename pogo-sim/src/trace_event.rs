@@ -12,9 +12,6 @@ use pogo_core::{
 
 use crate::{plan::ChildPlan, promise::UserEvent};
 
-/// The text of a [`Fact::Disturbed`] for a store that fills up or has room again.
-pub(crate) const STORE_SPACE: &str = "the free space of the store";
-
 /// An event observed during a simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[expect(
@@ -29,7 +26,7 @@ pub enum Fact {
         /// The child that waits.
         child: ChildId,
     },
-    /// A user saw an event of a child. Only the plans of a profile record these.
+    /// A user saw an event of a child.
     Seen {
         /// The child's ID.
         child: ChildId,
@@ -367,8 +364,6 @@ pub struct Started {
     pub record: Option<(Stamp, bool)>,
     /// Whether the member considers itself the child's owner.
     pub owned: bool,
-    /// How long ago the member decided to run the child.
-    pub decided: Duration,
 }
 
 impl Fact {
@@ -456,33 +451,6 @@ impl Fact {
                 | Self::Noticed
                 | Self::Clogged { .. }
                 | Self::Evicted { .. }
-        )
-    }
-
-    /// Returns whether this event begins or ends a fault.
-    pub const fn is_trouble(&self) -> bool {
-        matches!(
-            self,
-            Self::Crashed { .. }
-                | Self::Stopped { .. }
-                | Self::Evicted { .. }
-                | Self::Cut(_)
-                | Self::Healed
-                | Self::Delayed(_)
-                | Self::DataLost { .. }
-                | Self::Unlinked { .. }
-                | Self::Linked { .. }
-                | Self::Forgotten { .. }
-                | Self::Noticed
-                | Self::Clogged { .. }
-                | Self::Paused { .. }
-                | Self::Resumed { .. }
-                | Self::Slowed { .. }
-                | Self::Jumped { .. }
-                | Self::Stepped { .. }
-                | Self::Twin { .. }
-                | Self::Abandoned { .. }
-                | Self::Disturbed(_)
         )
     }
 

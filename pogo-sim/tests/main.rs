@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
+mod exact;
+#[cfg(test)]
 mod exhaustive;
 #[cfg(test)]
 mod faults;

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     id::{BootId, Kind},
+    mutant::is_mutated,
     packed::RecordError,
     record::Stamp,
 };
@@ -166,7 +167,7 @@ impl Writer {
         life.after = life.after.max(end.filter(|end| *end < life.at));
 
         // Such a holder may have left an unacknowledged first entry, which this instance must outrank.
-        if author.early_crashes > 0 {
+        if author.early_crashes > 0 && !is_mutated("first checkpoints tie") {
             self.term = self.term.max(1 + u64::from(author.early_crashes));
         }
 

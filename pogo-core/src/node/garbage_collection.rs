@@ -19,6 +19,7 @@ use crate::{
     history::Delivery,
     id::{ChildId, RequestId},
     membership::Health,
+    mutant::is_mutated,
     record::{Key, Record, Stage, Stamp},
     time::Timestamp,
 };
@@ -295,7 +296,9 @@ impl Node {
         key: &Key,
         found: Stamp,
     ) {
-        if request <= self.collector.last_before_removal && self.child_record(key).is_none() {
+        let may_be_overtaken = request <= self.collector.last_before_removal
+            && !is_mutated("response is never overtaken");
+        if may_be_overtaken && self.child_record(key).is_none() {
             self.send_queue.get(key.clone(), Lookup::Gone(found));
         }
     }

@@ -109,8 +109,8 @@ impl Watch {
     pub(crate) fn observe(&mut self, observation: &Observation, picture: &Picture) {
         self.coverage
             .reach_first(&mut self.by_observation, |is_reached| is_reached(observation, picture));
-        if let Observation::CheckpointRequested(checkpoint) = observation {
-            self.history.checkpoints.insert(checkpoint.state, checkpoint.boot);
+        if let Observation::CheckpointRequested { boot, state, .. } = observation {
+            self.history.checkpoints.insert(*state, *boot);
         }
     }
 

@@ -114,24 +114,21 @@ pub(super) const STATES: &[State] = &[
         By::Input(|it| matches!(it.input, Input::ChildRequests { are_open: true, .. })),
     ),
     state("stop undone", By::Output(|it| matches!(it, Output::Event(Event::StopUndone { .. })))),
-    state("busy guard granted", By::Observation(|it, _| matches!(it, Observation::Busy(..)))),
+    state("busy guard granted", By::Observation(|it, _| *it == Observation::Busy)),
     state(
         "move prevented",
         By::Observation(
-            |it, picture| matches!(it, Observation::Rejected(_, child) if !picture.of(child).is_empty()),
+            |it, picture| matches!(it, Observation::Rejected(child) if !picture.of(child).is_empty()),
         ),
     ),
     state(
         "failed child handed on",
         By::Observation(
-            |it, picture| matches!(it, Observation::Rejected(_, child) if picture.of(child).is_empty()),
+            |it, picture| matches!(it, Observation::Rejected(child) if picture.of(child).is_empty()),
         ),
     ),
     state("only child tries another member", By::Output(only_child_rejected)),
-    state(
-        "rejection withdrawn",
-        By::Observation(|it, _| matches!(it, Observation::RejectionWithdrawn(..))),
-    ),
+    state("rejection withdrawn", By::Observation(|it, _| *it == Observation::RejectionWithdrawn)),
     state("request not applied", By::Observation(|it, _| *it == Observation::NotApplied)),
     state("replace or restart during a stop", By::Observation(update_during_stop)),
     state("grace period shortened during a partition", By::Fact(grace_shortened)),
@@ -148,10 +145,7 @@ pub(super) const STATES: &[State] = &[
     store(RENEWED_LATE, By::Backend),
     store(UNCONFIRMED, By::Backend),
     store(KEPT_IN_FULL, By::Backend),
-    state(
-        "child offered by a rebalancing pass",
-        By::Observation(|it, _| matches!(it, Observation::Rebalanced(_))),
-    ),
+    state("member rebalances", By::Input(|it| it.inspect.is_rebalancing())),
     state("moves held back", By::Input(moves_held_back)),
     state("start waits for its turn", By::Input(start_awaits_turn)),
     ordinary("connection to a live peer refused", refused_alive),
@@ -169,9 +163,7 @@ pub(super) const STATES: &[State] = &[
     ),
     state(
         "child paused during a partition",
-        By::Observation(|it, picture| {
-            matches!(it, Observation::PauseRequested(_)) && picture.divided
-        }),
+        By::Observation(|it, picture| *it == Observation::PauseRequested && picture.divided),
     ),
     state("list superseded", By::Observation(|it, _| *it == Observation::ListSuperseded)),
     state(
@@ -183,17 +175,14 @@ pub(super) const STATES: &[State] = &[
     state(
         "child revived with its saved state",
         By::Observation(|it, _| {
-            matches!(it, Observation::Restoring { state: Some(_), revived: Some(_), .. })
+            matches!(it, Observation::Restoring { has_state: true, is_revived: true, .. })
         }),
     ),
     state(
         "lost records restored from a snapshot",
-        By::Observation(|it, _| matches!(it, Observation::Restoring { revived: None, .. })),
+        By::Observation(|it, _| matches!(it, Observation::Restoring { is_revived: false, .. })),
     ),
-    state(
-        "state replaced and retained",
-        By::Observation(|it, _| matches!(it, Observation::Replaced { retained: Some(_), .. })),
-    ),
+    state("state replaced and retained", By::Observation(|it, _| *it == Observation::Retained)),
     waits("queue full", "connections with a byte limit"),
     waits(
         "data loss detected after a restore with a raised revision",
@@ -343,19 +332,19 @@ fn checkpoint_inherited(seen: &FactContext<'_>) -> bool {
 }
 
 fn stale_checkpoint(observation: &Observation, picture: &Picture) -> bool {
-    let Observation::CheckpointRequested(checkpoint) = observation else { return false };
-    picture.of(&checkpoint.child).last().is_some_and(|newest| newest.boot != checkpoint.boot)
+    let Observation::CheckpointRequested { child, boot, .. } = observation else { return false };
+    picture.of(child).last().is_some_and(|newest| newest.boot != *boot)
 }
 
 fn call_waits(observation: &Observation, picture: &Picture) -> bool {
-    let Observation::CallRouted { child, route: Route::Retry, .. } = observation else {
+    let Observation::CallRouted(child, Route::Retry) = observation else {
         return false;
     };
     picture.of(child).iter().any(|one| one.stopping == Some("moving"))
 }
 
 fn call_follows(observation: &Observation, picture: &Picture) -> bool {
-    let Observation::CallRouted { child, route: Route::Delivered, .. } = observation else {
+    let Observation::CallRouted(child, Route::Delivered) = observation else {
         return false;
     };
     picture.last.get(child).is_some_and(|last| last.stopping == Some("moving"))

@@ -1,9 +1,6 @@
 //! A test fixture that feeds scripted facts to a single invariant.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, FencingToken, Incarnation, MemberName, RequestId, RunId},
@@ -14,15 +11,13 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Counted, Law, Violation, knowledge::Knowledge};
+use super::{Law, Violation};
 use crate::{
-    observation::{Observation, Pass},
     observed_state::Picture,
     oracle::{Oracle, Outcome},
     plan::ChildPlan,
     steady_state::{Known, Listed, NodeView, Rest},
     trace_event::{Fact, Started},
-    transfer::{StateEntry, Transfer, TransferKind},
 };
 
 pub(super) fn name(host: &str) -> MemberName {
@@ -31,11 +26,6 @@ pub(super) fn name(host: &str) -> MemberName {
 
 pub(super) fn boot(host: &str) -> BootId {
     BootId::from_random(host.bytes().fold(0, |all, byte| all << 8 | u128::from(byte)))
-}
-
-/// Returns knowledge bounds, given in seconds.
-pub(super) fn knowledge(exchange: u64, detection: u64) -> Knowledge {
-    Knowledge::new(Duration::from_secs(exchange), Duration::from_secs(detection))
 }
 
 pub(super) fn child() -> ChildId {
@@ -55,25 +45,6 @@ pub(super) struct World<L> {
     pub(super) nodes: BTreeMap<MemberName, NodeView>,
     pub(super) claims: Option<BTreeMap<ChildId, (BootId, FencingToken)>>,
     pub(super) now: Timestamp,
-}
-
-impl<L: Counted> World<L> {
-    pub(super) fn transfers(&mut self, host: &str, kind: TransferKind) {
-        let transfer = Transfer { process: boot(host), child: child(), kind };
-        self.law.on_transfer(self.now, &transfer, &self.picture);
-    }
-
-    pub(super) fn publishes(&mut self, host: &str, phase: &'static str) {
-        let is_release = phase == "released";
-        self.transfers(host, TransferKind::ReportSent { report: phase.into(), is_release });
-    }
-
-    /// Makes `from` write an entry with the clock value `hlc`, and delivers its summary to `to`.
-    pub(super) fn replicates(&mut self, from: &str, to: &str, hlc: u64, state: Option<u64>) {
-        let stamp = stamp(hlc);
-        self.transfers(from, TransferKind::StateSent(StateEntry { stamp, state }));
-        self.transfers(to, TransferKind::StateReceived(StateEntry { stamp, state: None }));
-    }
 }
 
 impl<L: Law> World<L> {
@@ -108,10 +79,6 @@ impl<L: Law> World<L> {
         self.law.on_fact(self.now, fact, &self.picture)?;
         self.picture.apply(self.now, fact);
         Ok(())
-    }
-
-    pub(super) fn observe(&mut self, observation: &Observation) -> Result<(), Violation> {
-        self.law.on_observation(self.now, observation, &self.picture)
     }
 
     pub(super) fn boots(&mut self, host: &str) {
@@ -155,7 +122,6 @@ impl<L: Law> World<L> {
             token: None,
             record: Some((stamp(5), true)),
             owned: true,
-            decided: Duration::ZERO,
         }
     }
 
@@ -180,18 +146,6 @@ impl<L: Law> World<L> {
         let run = RunId::new(run);
         let how = "ended normally".to_owned();
         self.see(&Fact::Exited { host, child, run, how, exported: None })
-    }
-
-    /// Makes the holder offer the child to `to`.
-    pub(super) fn offers(&mut self, to: &str) -> Result<(), Violation> {
-        let offers = [(child(), name(to))].into();
-        let pass = Pass {
-            offers,
-            open: Vec::new(),
-            placed: None,
-            costs: crate::observation::Costs::default(),
-        };
-        self.observe(&Observation::Rebalanced(pass))
     }
 
     pub(super) fn crashes(&mut self, host: &str) {

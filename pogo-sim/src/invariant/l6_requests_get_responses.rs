@@ -21,8 +21,7 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// Requires a response `within` this time. Drains are exempt, because S14 checks their
-    /// deadline.
+    /// Requires a response `within` this time. Drains are exempt, because they have their own deadline.
     pub(super) fn new(within: Duration) -> Self {
         Self { ledger: Ledger::default(), within, open: BTreeMap::new(), due: BTreeMap::new() }
     }

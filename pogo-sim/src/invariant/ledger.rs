@@ -88,14 +88,6 @@ impl Ledger {
         if self.accepts(result.is_ok(), allowances) { Ok(()) } else { result }
     }
 
-    /// Returns the first of several `breaches` of one rule that has the fewest allowances, and so decides the check.
-    pub(super) fn least_excused<T>(
-        &self,
-        breaches: impl IntoIterator<Item = (T, Allowances)>,
-    ) -> Option<(T, Allowances)> {
-        breaches.into_iter().min_by_key(|(_, it)| it.without(self.disabled.get()).len())
-    }
-
     pub(super) fn disable(&self, allowance: Allowance) {
         self.disabled.set(self.disabled.get() | allowance.when(true));
     }

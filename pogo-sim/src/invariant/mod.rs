@@ -3,60 +3,34 @@
 //! Safety properties (S) hold at all times. Liveness properties (L) hold once all faults have
 //! healed and the cluster has converged. B0 is the backend's contract.
 //!
-//! Each invariant has its own file, with tests that show it both passing and failing. The
-//! `knowledge` module defines when a member must know of an event. [`Laws`] checks all invariants
+//! Each invariant has its own file, with tests that show it both passing and failing. [`Laws`] checks all invariants
 //! after every fact, and rechecks the whole cluster when a partition ends or the cluster converges.
 //!
 //! An invariant passes each check to its `Ledger`, with the allowances that apply. The `allowance` module lists them all.
 
 mod allowance;
 mod b0_backend_contract;
-mod delivered_reports;
-mod delivered_states;
-mod knowledge;
 mod l1_desired_is_running;
-mod l2_duplicates_end;
 mod l3_agreement;
 mod l4_data_loss;
-mod l5_stays_converged;
 mod l6_requests_get_responses;
 mod l7_serves_new_requests;
 mod l8_events_match_state;
-mod l9_balanced;
 mod ledger;
-mod rebalancing;
-mod releases;
 mod s01_at_most_one;
 mod s02_fencing;
 mod s03_self_fence;
 mod s04_no_lost_change;
 mod s05_no_resurrection;
 mod s06_only_requested_children;
-mod s07_overlap;
-mod s08_bounded_movement;
-mod s09_restart_intensity;
-mod s10_bounded_work;
 mod s11_versions_only_increase;
 mod s12_local_consistency;
 mod s13_legal_effects;
-mod s14_drain;
 mod s15_quorum;
-mod s16_handover;
 mod s17_time_advances;
-mod s18_child_isolation;
 mod s19_determinism;
-mod s20_duplicate_state_is_merged;
-mod s21_mass_eviction;
-mod s22_checkpoints;
-mod s23_call_routing;
-mod s24_harmless_moves;
-mod s25_safe_stops;
 mod s26_suspension;
 mod s27_newest_list;
-mod s28_alarms;
-mod s29_revival;
-mod s30_replacement;
-mod s31_start_limit;
 
 #[cfg(test)]
 mod fixture;
@@ -65,6 +39,7 @@ use std::{fmt, fmt::Debug, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
+use self::ledger::Ledger;
 pub use self::{
     allowance::allowances,
     l8_events_match_state::Observer,
@@ -77,23 +52,10 @@ pub(crate) use self::{
     l3_agreement::AGREEMENT,
     s12_local_consistency::LOCAL_CONSISTENCY,
 };
-use self::{knowledge::Knowledge, ledger::Ledger};
 use crate::{
-    observation::Observation,
-    observed_state::Picture,
-    oracle::Oracle,
-    plan::{BackendKind, Options},
-    steady_state::Rest,
-    trace_event::Fact,
-    transfer::Transfer,
+    observation::Observation, observed_state::Picture, oracle::Oracle, plan::Options,
+    steady_state::Rest, trace_event::Fact,
 };
-
-/// The time for three retries of a backend request. Requests share one backoff, so a single request
-/// may wait this long.
-const RETRY_TIME: Duration = Duration::from_millis(350);
-
-/// The minimum processing time of a member, even without network delay.
-const PROCESSING_TIME: Duration = Duration::from_millis(1);
 
 /// The time that a process has after a pause to stop instances whose lease has expired.
 const KILL_TIME: Duration = Duration::from_millis(100);
@@ -191,9 +153,6 @@ pub trait Law: Debug {
 /// An invariant that counts its checks.
 trait Counted: Law {
     fn ledger(&self) -> &Ledger;
-
-    /// Records what a process sends or receives, for the allowances that depend on it.
-    fn on_transfer(&mut self, _now: Timestamp, _transfer: &Transfer, _picture: &Picture) {}
 }
 
 /// All invariants of a simulation run.
@@ -211,10 +170,8 @@ impl Laws {
     pub fn new(options: &Options) -> Self {
         let slack = options.slack();
         let detection = options.noticed_within() + options.failover_delay + slack;
-        let knowledge = Knowledge::new(slack, detection);
-        let with_retries = knowledge.allowing(Duration::from_secs(2));
 
-        let mut laws: Vec<Box<dyn Counted>> = vec![
+        Self::of(vec![
             Box::new(b0_backend_contract::BackendContract::default()),
             Box::new(s12_local_consistency::LocalConsistency::default()),
             Box::new(s13_legal_effects::LegalEffects::default()),
@@ -222,58 +179,23 @@ impl Laws {
             Box::new(s02_fencing::Fencing::new(KILL_TIME)),
             Box::new(s03_self_fence::SelfFence::new(options)),
             Box::new(s04_no_lost_change::NoLostChange::default()),
-            Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
+            Box::new(s05_no_resurrection::NoResurrection::new(detection)),
             Box::new(s06_only_requested_children::NoPhantom::default()),
-            Box::new(overlap(options, &knowledge)),
-            Box::new(bounded_movement(options, with_retries.clone())),
-            Box::new(s09_restart_intensity::RestartIntensity::new(
-                options.restarts(),
-                options.start_timeout + slack,
-                knowledge.clone(),
-            )),
-            Box::new(s10_bounded_work::BoundedWork::new(options.sync_interval, options.detection)),
             Box::new(s11_versions_only_increase::Monotone::default()),
             Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
-            Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
-            Box::new(
-                s16_handover::HandedOver::new(knowledge.clone())
-                    .with_view_settle(options.view_settle),
-            ),
-            Box::new(mass_eviction(options, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
-            Box::new(child_isolation(options, with_retries)),
-            Box::new(
-                s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)
-                    .with_durable_voters(options.quorum.is_some() && options.disks),
-            ),
-            Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
-            Box::new(s24_harmless_moves::HarmlessMoves::default()),
-            Box::new(s25_safe_stops::SafeStops::new(options.clone())),
             Box::new(s26_suspension::Suspension::default()),
             Box::new(s27_newest_list::NewestList::default()),
-            Box::new(s28_alarms::Alarms::new(knowledge.clone(), options.backend)),
-            Box::new(s29_revival::Revival::new(knowledge.clone())),
-            Box::new(s30_replacement::Replacement::new(options.backend)),
-            Box::new(s31_start_limit::StartLimit::new(options.clone())),
             Box::new(answers(options)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning::default()),
-            Box::new(duplicates_end(options, knowledge.clone())),
             Box::new(l3_agreement::Agreement::default()),
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events_match_state::Events::default()),
-            Box::new(l9_balanced::Balanced::new(options.clone())),
-            Box::new(stays_converged(options, knowledge.clone())),
-        ];
-        // On gossip, a write from the other side of a partition can replace the state without any
-        // event.
-        if options.backend != BackendKind::Gossip {
-            laws.push(Box::new(s20_duplicate_state_is_merged::Absorbed::new(knowledge)));
-        }
-        Self::of(laws)
+        ])
     }
 
-    /// Creates the invariants that are checked beside the promises.
+    /// Creates the invariants that also apply to the plans of a profile.
     pub(crate) fn assertions(options: &Options) -> Self {
         Self::of(vec![
             Box::new(b0_backend_contract::BackendContract::default()),
@@ -349,11 +271,6 @@ impl Laws {
         self.all.iter_mut().try_for_each(|law| law.on_observation(now, observation, picture))
     }
 
-    /// Informs every invariant of a record that a process sends or receives.
-    pub(crate) fn on_transfer(&mut self, now: Timestamp, transfer: &Transfer, picture: &Picture) {
-        self.all.iter_mut().for_each(|law| law.on_transfer(now, transfer, picture));
-    }
-
     /// Checks the whole cluster state against every invariant.
     ///
     /// # Errors
@@ -393,67 +310,7 @@ impl Laws {
     }
 }
 
-/// Returns how much longer than a normal exchange a start may take once it is decided.
-fn start_delay(options: &Options) -> Duration {
-    // On gossip, a start may wait for state from unresponsive peers until they are declared failed.
-    match options.backend {
-        BackendKind::Gossip => options.detection,
-        // A report whose response was lost is sent again, and the start waits for it.
-        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => RETRY_TIME,
-        BackendKind::Hub | BackendKind::Store => PROCESSING_TIME,
-    }
-}
-
 fn answers(options: &Options) -> l6_requests_get_responses::Answers {
     let timely = options.request_timeout + options.slack() + Duration::from_secs(1);
     l6_requests_get_responses::Answers::new(timely)
-}
-
-fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end::DuplicatesEnd {
-    let law = l2_duplicates_end::DuplicatesEnd::new(knowledge, Duration::from_secs(1));
-    match options.backend {
-        BackendKind::Gossip => {
-            law.partitioned_above(options.feed_delay(options.noticed_within() / 20))
-        }
-        BackendKind::Hub | BackendKind::Store => law,
-    }
-}
-
-fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
-    s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
-        .with_request_latency(options.longest_way())
-        .with_handover_timeout(options.handover_timeout)
-}
-
-fn mass_eviction(options: &Options, slack: Duration) -> s21_mass_eviction::MassLoss {
-    s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)
-}
-
-fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {
-    s18_child_isolation::NoHarm::new(options.start_timeout, knowledge, options.noticed_within())
-}
-
-fn stays_converged(options: &Options, knowledge: Knowledge) -> l5_stays_converged::Quiet {
-    l5_stays_converged::Quiet::new(options.spread() + Duration::from_millis(250), knowledge)
-        .with_balancing(options.clone())
-}
-
-fn bounded_movement(
-    options: &Options,
-    knowledge: Knowledge,
-) -> s08_bounded_movement::BoundedMovement {
-    let quarantine = options.restarts().quarantine_retry;
-    s08_bounded_movement::BoundedMovement::new(knowledge, options.noticed_within(), quarantine)
-        .with_handover_timeout(options.handover_timeout)
-        .with_balancing(options.clone())
-}
-
-/// Returns how long S21 forbids takeovers after a mass eviction.
-const fn mass_loss_window(options: &Options) -> Duration {
-    match options.backend {
-        BackendKind::Hub => options.detection,
-        // On a store, a start decided before the eviction may still be in flight. Gossip never
-        // evicts all members at once.
-        BackendKind::Gossip | BackendKind::Store => Duration::ZERO,
-    }
 }

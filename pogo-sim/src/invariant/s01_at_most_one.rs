@@ -90,7 +90,7 @@ impl Law for AtMostOne {
             Fact::Resumed { .. } => self.due = self.due.max(Some(now + self.kill)),
             Fact::Started(started) if !picture.of(&started.child).is_empty() => {
                 let mut instances = picture.of(&started.child).to_vec();
-                instances.push(Instance::new(now, started));
+                instances.push(Instance::new(started));
                 return self.check(now, &started.child, &instances, picture);
             }
             Fact::Started(started) if started.exclusivity == Exclusivity::Strict => {

@@ -4,7 +4,7 @@
 //! * A temporary child starts at most once.
 //! * In steady state a stopped child is gone, even if a replace or restart raced with the stop.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::{BootId, ChildId},
@@ -13,10 +13,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{
-    Allowance, Counted, Law, Ledger, Violation,
-    knowledge::{AckedWrite, Knowledge},
-};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observation::Observation,
     observed_state::Picture,
@@ -29,14 +26,40 @@ use crate::{
 pub(super) struct NoResurrection {
     ledger: Ledger,
     acted_on: BTreeMap<(BootId, ChildId), Stamp>,
-    knowledge: Knowledge,
+    /// The longest time until all members have detected a fault.
+    detection: Duration,
+    /// When a fault of the network or the backend last began or ended.
+    last_link_fault: Timestamp,
     /// The start marker of each version of a temporary child.
     spent: BTreeMap<(ChildId, Version), AckedWrite>,
 }
 
+/// A write that the backend has acknowledged.
+#[derive(Debug)]
+struct AckedWrite {
+    by: BootId,
+    at: Timestamp,
+    /// The processes for which the writer did not wait. It had declared them failed while they were paused or slow, or it was
+    /// isolated from them for good.
+    skipped: Vec<BootId>,
+}
+
+impl AckedWrite {
+    fn new(by: BootId, at: Timestamp, picture: &Picture) -> Self {
+        // The healing phase removes the members outside its core, and may leave them in a partition of their own.
+        let writer = picture.hosts.values().find(|host| host.boot == by);
+        let skipped = picture.hosts.values().filter(|host| {
+            let is_stalled = host.paused.is_some() || !host.slow.is_zero();
+            writer.is_none_or(|writer| is_stalled && !writer.sees_member(host.boot))
+        });
+
+        Self { by, at, skipped: skipped.map(|host| host.boot).collect() }
+    }
+}
+
 impl NoResurrection {
-    pub(super) fn new(knowledge: Knowledge) -> Self {
-        Self { knowledge, ..Self::default() }
+    pub(super) fn new(detection: Duration) -> Self {
+        Self { detection, ..Self::default() }
     }
 
     /// Checks that a temporary child does not start again on a member that must have its start
@@ -51,7 +74,10 @@ impl NoResurrection {
         let key = (started.child.clone(), version);
         let earlier = self.spent.insert(key, AckedWrite::new(started.boot, now, picture));
         let Some(earlier) = earlier else { return Ok(()) };
-        let is_known = self.knowledge.must_have(started.boot, &earlier, picture);
+
+        let was_reachable = !picture.divided && self.last_link_fault + self.detection < earlier.at;
+        let is_known = started.boot == earlier.by
+            || (was_reachable && !earlier.skipped.contains(&started.boot));
         if self.ledger.accepts(false, Allowance::MissedStartMarker.when(!is_known)) {
             return Ok(());
         }
@@ -74,7 +100,10 @@ impl Law for NoResurrection {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        self.knowledge.record(now, fact, picture);
+        if fact.is_about_links() || matches!(fact, Fact::Disturbed(_)) {
+            self.last_link_fault = now;
+        }
+
         let Fact::Started(started) = fact else { return Ok(()) };
         self.ledger.count();
         let child = Some(&started.child);
@@ -103,7 +132,7 @@ impl Law for NoResurrection {
         _: &Picture,
     ) -> Result<(), Violation> {
         // After the retention, a restore writes the saved record again, although it is older than the stop.
-        if let Observation::Restoring { child, revived: Some(_), .. } = observation {
+        if let Observation::Restoring { child, is_revived: true, .. } = observation {
             self.acted_on.retain(|(_, id), _| id != child);
             self.spent.retain(|(id, _), _| id != child);
         }
@@ -163,7 +192,7 @@ mod tests {
 
     #[test]
     fn temporary_child_that_starts_twice_is_a_violation() {
-        let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
+        let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
         world.at(10);
         world.see(&temporary("a")).unwrap();
         assert!(world.see(&temporary("b")).is_err());
@@ -190,7 +219,7 @@ mod tests {
     #[test]
     fn paused_member_may_repeat_a_temporary_child_only_if_declared_failed() {
         for is_held_dead in [true, false] {
-            let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
+            let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
             world.at(10);
             world.see(&Fact::Paused { host: name("b") }).unwrap();
             if is_held_dead {

@@ -19,7 +19,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Allowance, Allowances, Counted, Law, Ledger, Violation, knowledge::sees};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
     plan::roles::votes,
@@ -89,7 +89,7 @@ impl Quorum {
         picture: &Picture,
     ) -> bool {
         let are_apart =
-            !sees(started.boot, one.boot, picture) || !sees(one.boot, started.boot, picture);
+            !picture.sees(started.boot, one.boot) || !picture.sees(one.boot, started.boot);
         picture.hosts.iter().any(|(name, host)| {
             (are_apart || *name == started.host || *name == one.host)
                 && host.jumped.is_some_and(|at| now <= at + self.lingers(one))

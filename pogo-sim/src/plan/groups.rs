@@ -57,11 +57,6 @@ impl Options {
         self.max_load.is_some() || self.rule_of(child).is_some()
     }
 
-    /// Returns whether the load bound or a group may move the child because of other children.
-    pub(crate) fn may_rebalance(&self, child: &ChildId) -> bool {
-        self.max_load.is_some() || !matches!(self.rule_of(child), None | Some(Rule::Prefer(_)))
-    }
-
     /// Adds the child's placement rule and cost to its spec, and applies the options `singletons` and `own-kinds`.
     pub(crate) fn with_rule(&self, mut spec: ChildSpec) -> ChildSpec {
         if let Some(kind) = self.own_kinds.get(&spec.id).and_then(own_kind) {

@@ -63,7 +63,7 @@ options! {
     copies: u32 = 0, "copies";
     /// Whether messages are encoded and decoded in the wire format (gossip only).
     encoded: bool = false, "encoded";
-    /// Whether each member has a data directory (gossip only). Only the checker of a fault test allows for that.
+    /// Whether each member has a data directory (gossip only).
     disks: bool = false, "disks";
     /// How many of the first members serve as seeds; 0 means all (gossip only).
     seeds: u32 = 0, "seeds";
@@ -152,7 +152,7 @@ options! {
     max_starts: Option<NonZeroU32> = None, "max-starts";
     /// How long the operator takes to accept the loss of a checkpoint for which a child waits.
     operator_delay: Duration = Duration::from_secs(1), "operator-delay";
-    /// The profile that has generated the plan. If there is one, the promises judge the run, instead of most invariants.
+    /// The profile that has generated the plan. If there is one, only the promises and the assertions judge the run.
     profile: Option<Profile> = None, "profile";
 }
 

@@ -45,6 +45,18 @@ pub enum UserEvent {
     LossReported,
     /// The operator lets the child start without its missing checkpoint.
     LossAccepted,
+    /// The operator begins to replace the state with this one.
+    Replacing(u64),
+    /// The replacement with this state has succeeded.
+    Replaced(u64),
+    /// An instance begins work that a move must not interrupt.
+    Began(Instance, Work),
+    /// An instance has finished that work.
+    Finished(Instance, Work),
+    /// An instance is asked to stop, because the child moves to another member.
+    Moving(Instance),
+    /// A call fails, because its member does not know the child.
+    NotFound,
     /// An instance sets its alarm to this time, or cancels it. Such changes have numbers of their own.
     AlarmChanged(u64, Option<WallTime>),
     /// The change of the alarm with this number has succeeded.
@@ -71,6 +83,16 @@ pub enum UserEvent {
         /// The states that are retained as forks.
         forks: Vec<u64>,
     },
+}
+
+/// Work of an instance that delays a move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Work {
+    /// The instance holds a busy guard.
+    Guard,
+    /// A caller waits for the reply to a request that the instance has read.
+    Request,
 }
 
 /// What a client requests for a child.

@@ -12,13 +12,13 @@ mod preconditions;
 mod requests;
 mod states;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::id::ChildId;
 
 use self::{alarms::Alarm, preconditions::Durability, requests::Requests, states::States};
 pub use self::{
-    event::{Change, Instance, UserEvent},
+    event::{Change, Instance, UserEvent, Work},
     exclusion::Succession,
 };
 pub(crate) use self::{
@@ -52,6 +52,8 @@ struct Child {
     states: States,
     requests: Requests,
     alarm: Alarm,
+    /// The work in progress.
+    work: BTreeSet<(Instance, Work)>,
     is_read: bool,
 }
 
@@ -71,16 +73,17 @@ impl Promises {
         unread.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Notes that the cluster has recovered, and that no further request follows.
-    pub(crate) const fn settle(&mut self) {
-        self.is_settled = true;
+    /// Notes whether the cluster has recovered and gets no requests.
+    pub(crate) const fn set_settled(&mut self, is_settled: bool) {
+        self.is_settled = is_settled;
     }
 
     /// Judges an event, and then records it.
     pub(crate) fn observe(&mut self, id: &ChildId, event: &UserEvent) -> Result<(), Violation> {
         let child = self.children.entry(id.clone()).or_default();
         let verdict = child
-            .check_exclusion(&self.given, event)
+            .check_exclusion(&self.given, id, event)
+            .and_then(|()| child.check_move(event))
             .and_then(|()| child.check_durability(&self.given, id, event))
             .and_then(|()| child.check_deploys(&self.given, id, event, self.is_settled));
 
@@ -103,14 +106,33 @@ impl Child {
         self.states.record(event);
         self.requests.record(event);
         self.alarm.record(event);
-        self.is_read |= matches!(event, UserEvent::Read { .. });
+
+        match *event {
+            UserEvent::Began(instance, work) => _ = self.work.insert((instance, work)),
+            UserEvent::Finished(instance, work) => _ = self.work.remove(&(instance, work)),
+            UserEvent::Read { .. } => self.is_read = true,
+            _ => {}
+        }
     }
 
-    fn check_exclusion(&self, given: &Preconditions, event: &UserEvent) -> Result<(), Breach> {
-        if !given.is_exclusive {
+    fn check_exclusion(
+        &self,
+        given: &Preconditions,
+        id: &ChildId,
+        event: &UserEvent,
+    ) -> Result<(), Breach> {
+        if !given.is_exclusive(id) {
             return Ok(());
         }
         self.succession.check(event).map_err(|what| (EXCLUSION, what))
+    }
+
+    /// Checks that "a move never cuts a batch short", or a request. This needs no precondition.
+    fn check_move(&self, event: &UserEvent) -> Result<(), Breach> {
+        let UserEvent::Moving(moving) = event else { return Ok(()) };
+        let open = self.work.iter().find(|(instance, _)| instance == moving);
+
+        open.map_or(Ok(()), |(_, work)| Err((DEPLOYS, format!("a move interrupts work: {work:?}"))))
     }
 
     fn check_durability(
@@ -143,6 +165,9 @@ impl Child {
         if given.durability(id) == Durability::None {
             return Ok(());
         }
+        if *event == UserEvent::NotFound {
+            return Err((DEPLOYS, "a call does not find the child".to_owned()));
+        }
         self.states.check_handover(event).map_err(|what| (DEPLOYS, what))
     }
 
@@ -157,7 +182,7 @@ impl Child {
             (RECOVERY, format!("the members list {listed:?}, and it runs on {holders:?}"))
         })?;
 
-        if given.keeps_data {
+        if given.keeps_requests {
             self.requests.check(listed, given.orders_requests).map_err(|what| (REQUESTS, what))?;
         }
         if given.keeps_alarm(id) && matches!(listed, Listed::Running(_)) {

@@ -8,7 +8,7 @@ use pogo_core::{
 };
 
 use crate::{
-    plan::{BackendKind, ChildPlan, Op, Options, Plan, Stop, StoreOp},
+    plan::{BackendKind, ChildPlan, Op, Options, Plan, Start, Stop, StoreOp},
     store::Strength,
 };
 
@@ -19,19 +19,21 @@ pub(crate) struct Preconditions {
     /// Whether the backend loses no data. "An acknowledged change survives [...] while the store keeps it", and on gossip
     /// "with `data=DIR` [...] also a stop or power failure of all members".
     pub(crate) keeps_data: bool,
+    /// Whether no disk is emptied either. Unlike a checkpoint, a request needs no quorum, and survives only "while one member
+    /// that has it is alive".
+    pub(crate) keeps_requests: bool,
     /// Whether a store loses data once, and a member survives to record that. "After a store has lost data, the running
     /// members write back the records that they know."
     pub(crate) has_witness: bool,
-    /// Whether the children are singletons that no fault of the plan can duplicate.
-    pub(crate) is_exclusive: bool,
     /// Whether all members see the requests in one order. "On gossip and libp2p, a member that has not received the pause yet
     /// may run the child until it does."
     pub(crate) orders_requests: bool,
     /// Whether the plan only drains and restarts one member at a time. "In a healthy cluster, every mode runs one instance of
     /// each child."
     pub(crate) is_faultless: bool,
-    is_singleton: bool,
     is_on_store: bool,
+    /// The children that are no singletons, or that a fault of the plan can duplicate.
+    duplicable: BTreeSet<ChildId>,
     /// "The child is stopped [...]: the state is deleted."
     stopped: BTreeSet<ChildId>,
     /// The children that are not meant to keep running.
@@ -61,7 +63,7 @@ pub(crate) enum Role {
     Loss,
     /// A fault that can grant a claim or a quorum twice: "the resource that the child writes to must check the fencing token".
     Duplication,
-    /// An operator or a lost disk discards acknowledged data.
+    /// An operator or an old disk discards acknowledged data.
     Discard,
 }
 
@@ -89,10 +91,8 @@ impl Role {
                 Self::Discard
             }
             Op::Apply { .. }
-            | Op::SetState { .. }
             | Op::RestoreSnapshot { .. }
-            | Op::ReplaceDisk { .. }
-            | Op::CloneDisk { .. }
+            | Op::ReplaceDisk { is_empty: false, .. }
             | Op::Store(StoreOp::RestoreAbove | StoreOp::RestoreWithRows | StoreOp::WipeWithRows) => {
                 Self::Discard
             }
@@ -108,17 +108,12 @@ impl Preconditions {
         let specs = || plan.ops.iter().filter_map(|(_, op)| op.specs());
 
         let is_stored = options.backend != BackendKind::Gossip || options.disks;
-        let keeps_data = is_stored && !has(Role::Loss) && !has(Role::Discard);
+        let keeps_data = is_stored && !loses_disks(plan) && !has(Role::Loss) && !has(Role::Discard);
         let is_on_store = options.backend == BackendKind::Store;
         let is_faultless = keeps_data && is_faultless(plan);
 
-        // "A task that blocks its thread cannot be killed."
-        let may_block = specs().any(|(_, spec)| matches!(spec.stop, Stop::Blocks(_)));
-        let is_singleton = options.mode != Exclusivity::Available
-            && specs().all(|(_, spec)| spec.exclusivity.is_none())
-            && !may_block
-            && !has(Role::Duplication);
-
+        let may_duplicate = has(Role::Duplication);
+        let duplicable = specs().filter(|(_, spec)| may_duplicate || !is_singleton(spec, options));
         let stopped = plan.ops.iter().filter_map(|(_, op)| match op {
             Op::Terminate { child, .. } => Some(child.clone()),
             _ => None,
@@ -127,15 +122,20 @@ impl Preconditions {
 
         Self {
             keeps_data,
+            keeps_requests: keeps_data
+                && !plan.ops.iter().any(|(_, op)| matches!(op, Op::ReplaceDisk { .. })),
             has_witness: is_on_store && !has(Role::Discard) && has_witness(plan),
-            is_exclusive: is_singleton && keeps_data,
             orders_requests: is_on_store || is_faultless,
             is_faultless,
-            is_singleton,
             is_on_store,
+            duplicable: duplicable.flat_map(|(children, _)| children.iter().cloned()).collect(),
             stopped: stopped.collect(),
             ending: ending.flat_map(|(children, _)| children.iter().cloned()).collect(),
         }
+    }
+
+    pub(crate) fn is_exclusive(&self, child: &ChildId) -> bool {
+        self.keeps_data && !self.duplicable.contains(child)
     }
 
     pub(super) fn is_healthy(&self, child: &ChildId) -> bool {
@@ -147,7 +147,7 @@ impl Preconditions {
 
         if may_be_deleted || !(self.keeps_data || self.has_witness) {
             Durability::None
-        } else if self.is_singleton {
+        } else if !self.duplicable.contains(child) {
             Durability::EveryStart
         } else if self.is_on_store && self.keeps_data {
             Durability::FinalState
@@ -157,7 +157,7 @@ impl Preconditions {
     }
 
     pub(super) fn keeps_alarm(&self, child: &ChildId) -> bool {
-        self.is_exclusive && self.durability(child) == Durability::EveryStart
+        self.is_exclusive(child) && self.durability(child) == Durability::EveryStart
     }
 }
 
@@ -165,6 +165,28 @@ impl Preconditions {
 pub(crate) fn loss_window(options: &Options) -> (Duration, Duration) {
     let exchange = options.slack() + Duration::from_millis(100);
     (exchange, 2 * options.lease_ttl + 2 * exchange + Duration::from_secs(5))
+}
+
+/// Returns whether `spec` has the mode that `Builder::singleton` would choose, and can be stopped.
+fn is_singleton(spec: &ChildPlan, options: &Options) -> bool {
+    let mode = options.quorum.map_or(Exclusivity::Strict, |size| Exclusivity::Quorum { size });
+
+    // "A task that blocks its thread cannot be killed."
+    spec.exclusivity.unwrap_or(options.mode) == mode
+        && !spec.start_first
+        && !matches!(spec.stop, Stop::Blocks(_))
+}
+
+/// Returns whether the voters of the plan do not survive the faults of its disks. "Pogo tolerates one copy under a new name",
+/// and a voter with an empty disk "must first get a seat and copy the records".
+fn loses_disks(plan: &Plan) -> bool {
+    let faults = plan
+        .ops
+        .iter()
+        .filter(|(_, op)| matches!(op, Op::ReplaceDisk { .. } | Op::CloneDisk { .. }));
+    let has_peers = plan.options.quorum.is_some_and(|size| size.get() > 1);
+
+    faults.count() > usize::from(has_peers)
 }
 
 fn keeps_running(spec: &ChildPlan) -> bool {
@@ -186,8 +208,13 @@ fn is_faultless(plan: &Plan) -> bool {
     // "A join that some members learn of late because packets are lost" can duplicate a child.
     let Options { loss, tail, in_flight, lost_replies, .. } = plan.options;
     let mut specs = plan.ops.iter().filter_map(|(_, op)| op.specs());
-    [loss, tail, in_flight, lost_replies] == [0; 4]
-        && specs.all(|(_, spec)| spec.stop == ChildPlan::default().stop)
+    [loss, tail, in_flight, lost_replies] == [0; 4] && specs.all(|(_, spec)| moves_cleanly(spec))
+}
+
+/// Returns whether an instance hands its state over before its successor starts, and crashes no member.
+fn moves_cleanly(spec: &ChildPlan) -> bool {
+    let is_fatal = matches!(spec.start, Start::Kills(_));
+    spec.stop == ChildPlan::default().stop && !(spec.start_first || spec.huge || is_fatal)
 }
 
 /// Returns whether the plan has one loss, no fault around it, and a member that no earlier fault has affected.

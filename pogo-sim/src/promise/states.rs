@@ -1,7 +1,7 @@
 //! Acknowledged checkpoints survive, and refused ones have no effect.
 //!
 //! A state stands for a list of writes: those of the state that its instance has inherited, and then that instance's own up
-//! to this one.
+//! to this one. A state that the operator has written begins a new list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +9,9 @@ use super::{Durability, Instance, UserEvent};
 
 /// The latest write of each instance that a state contains.
 type Writes = BTreeMap<Instance, u64>;
+
+/// The replacement from which a state descends, if any.
+type Origin = Option<u64>;
 
 /// The states of one child.
 #[derive(Debug, Default)]
@@ -22,6 +25,12 @@ pub(super) struct States {
     /// The latest state that existed when a loss was last reported.
     reported_until: Option<u64>,
     is_loss_accepted: bool,
+    /// The operator's states, each with the origins that were certain to precede it.
+    replacements: BTreeMap<u64, Vec<Origin>>,
+    /// The replacements that have taken effect as checkpoints.
+    succeeded: BTreeSet<u64>,
+    /// The replacements of a child without checkpoints. "If the old state was only handed over, so is the new one."
+    volatile: BTreeSet<u64>,
 }
 
 impl States {
@@ -38,11 +47,20 @@ impl States {
                     let latest = self.acknowledged.entry(*writer).or_default();
                     *latest = state.max(*latest);
                 }
+                self.succeeded.extend(self.origin_of(Some(state)));
             }
             UserEvent::Refused(state) => _ = self.refused.insert(state),
             UserEvent::Absorbed(state) => self.absorbed.push(state),
             UserEvent::LossReported => self.reported_until = self.latest(),
             UserEvent::LossAccepted => self.is_loss_accepted = true,
+            UserEvent::Replacing(state) => {
+                let earlier = self.succeeded.iter().copied().map(Some).chain([None]);
+                self.replacements.insert(state, earlier.collect());
+                self.volatile.extend(self.acknowledged.is_empty().then_some(state));
+            }
+            UserEvent::Replaced(state) if !self.volatile.contains(&state) => {
+                _ = self.succeeded.insert(state)
+            }
             _ => {}
         }
     }
@@ -52,8 +70,18 @@ impl States {
             (UserEvent::Started { inherited, .. }, Durability::EveryStart) => {
                 self.check_complete("an instance inherits", *inherited)
             }
-            (UserEvent::Read { current, .. }, Durability::EveryStart | Durability::FinalState) => {
-                self.check_complete("the final state is", *current)
+            (
+                UserEvent::Read { current, forks },
+                Durability::EveryStart | Durability::FinalState,
+            ) => {
+                self.check_complete("the final state is", *current)?;
+
+                // "The old state is retained as a fork, with every write that was acknowledged earlier."
+                if self.replacements.is_empty() {
+                    Ok(())
+                } else {
+                    self.check_retained(*current, forks)
+                }
             }
             (UserEvent::Read { current, forks }, Durability::ForkOrReport) => {
                 self.check_retained(*current, forks)
@@ -83,7 +111,15 @@ impl States {
             return Err(format!("{subject} {state:?}, which was refused"));
         }
 
-        let absent = self.absent_from(state).next().filter(|_| !self.is_loss_accepted);
+        let origin = self.origin_of(state);
+        if let Some(newer) = self.succeeded.iter().find(|it| self.follows(**it, origin)) {
+            return Err(format!(
+                "{subject} {state:?}, which the operator has replaced with {newer}"
+            ));
+        }
+
+        let absent = self.absent_from(state).find(|write| self.origin_of(Some(*write)) == origin);
+        let absent = absent.filter(|_| !self.is_loss_accepted);
         absent.map_or(Ok(()), |write| {
             Err(format!("{subject} {state:?}, which lacks the acknowledged checkpoint {write}"))
         })
@@ -109,6 +145,16 @@ impl States {
             let is_present = contents.iter().any(|writes| writes.get(writer) >= Some(write));
             (!is_present).then_some(*write)
         })
+    }
+
+    /// Returns whether `replacement` was requested after `origin` had taken effect.
+    fn follows(&self, replacement: u64, origin: Origin) -> bool {
+        self.replacements.get(&replacement).is_some_and(|earlier| earlier.contains(&origin))
+    }
+
+    fn origin_of(&self, state: Option<u64>) -> Origin {
+        let parent = |state: &u64| self.inherited.get(self.writers.get(state)?).copied();
+        std::iter::successors(state, parent).find(|state| self.replacements.contains_key(state))
     }
 
     fn writes_of(&self, state: u64) -> Writes {

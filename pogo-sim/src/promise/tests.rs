@@ -219,6 +219,38 @@ fn deploy_loses_no_handover_and_then_moves_nothing() {
     );
 
     let mut promises = judge(FAULTLESS, &[started(A, None)]).unwrap();
-    promises.settle();
+    promises.set_settled(true);
     assert_eq!(promises.observe(&child(), &started(B, None)).unwrap_err().law, DEPLOYS);
+}
+
+#[test]
+fn replacement_hides_the_old_state_from_later_starts_and_keeps_it_in_a_fork() {
+    let after =
+        |later: UserEvent| after_checkpoints(SINGLETON, &[Replacing(3), Replaced(3), later]);
+
+    assert_eq!(after(started(B, Some(3))), None);
+    assert_eq!(after(started(B, Some(2))), Some(DURABILITY));
+    assert_eq!(after(read(3, &[2])), None);
+    assert_eq!(after(read(3, &[1])), Some(DURABILITY));
+
+    // A replacement that has not succeeded may have an effect or not.
+    for state in [2, 3] {
+        assert_eq!(after_checkpoints(SINGLETON, &[Replacing(3), started(B, Some(state))]), None);
+    }
+}
+
+#[test]
+fn move_interrupts_no_work_even_after_a_fault() {
+    let began = [Began(A, Work::Guard), Began(A, Work::Request), Finished(A, Work::Guard)];
+    let after = |later: &[UserEvent]| judge(AVAILABLE, &[&began, later].concat()).err();
+
+    assert_eq!(after(&[Moving(A)]), Some(DEPLOYS));
+    assert_eq!(after(&[Moving(B)]), None);
+    assert_eq!(after(&[Finished(A, Work::Request), Moving(A)]), None);
+}
+
+#[test]
+fn call_finds_the_child_unless_there_is_a_fault() {
+    assert_eq!(after_checkpoints(FAULTLESS, &[NotFound]), Some(DEPLOYS));
+    assert_eq!(after_checkpoints(AVAILABLE, &[NotFound]), None);
 }

@@ -15,7 +15,7 @@ use crate::{
     world::Outcome,
 };
 
-/// A join moves children only to the newcomer, and never runs two at once (S7).
+/// A join moves children only to the newcomer.
 pub(super) const JOIN: Scenario =
     Scenario { name: "join", plan: join, check: Some(only_to_joiner) };
 

@@ -1,5 +1,5 @@
 //! Horde's netsplit scenario: 3 members with 10 children are partitioned, and each side runs all
-//! children. After healing, all members must agree on one surviving instance of each (L1, L2).
+//! children. After healing, all members must agree on one surviving instance of each (L1).
 
 use std::collections::BTreeSet;
 

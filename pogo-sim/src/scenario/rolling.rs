@@ -14,8 +14,8 @@ use crate::{
     world::Outcome,
 };
 
-/// Each member drains and is started again: no child moves more often than twice on average, none
-/// is left behind, and none runs twice (S7).
+/// Each member drains and is started again: no child moves more often than twice on average, and none
+/// is left behind.
 pub(super) const ROLLING: Scenario =
     Scenario { name: "rolling", plan: rolling, check: Some(moves_little) };
 
@@ -85,8 +85,7 @@ fn drain_two(seed: u64) -> Plan {
     builder.end()
 }
 
-/// Checks that all children run on the remaining members. Invariants S13 and S14 check the drain
-/// itself.
+/// Checks that all children run on the remaining members.
 fn all_taken_up(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     let left = ["m0", "m1"];
     match outcome.running.iter().find(|(_, host)| left.contains(&host.as_str())) {

@@ -12,7 +12,7 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
 };
-use crate::{observation::Observation, plan::Op, promise::UserEvent};
+use crate::{plan::Op, promise::UserEvent};
 
 /// The shortest time between two changes, so that a mean of zero cannot stop virtual time.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -66,8 +66,10 @@ impl World {
         step: AlarmStep,
     ) {
         // Real children manage their own alarms.
-        let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
-        let boot = up.boot;
+        if self.current(process).is_none_or(|up| up.real.is_some()) {
+            return;
+        }
+
         let host = &process.host;
         let child = child.clone();
         if let AlarmStep::Handled(number) = step {
@@ -85,7 +87,6 @@ impl World {
         let due = WallTime::from_millis(self.clock(host).wall.as_millis().saturating_add(delay));
         let cancels = self.draws.chance("alarm cancelled", child.as_str(), number, CANCELS);
         let at = (!cancels).then_some(due);
-        self.observe(&Observation::AlarmRequested { child: child.clone(), boot, number, at });
         self.show_in_run(host, &child, run, |_| UserEvent::AlarmChanged(number, at));
         let change = at.map_or(AlarmChange::Cancel, AlarmChange::At);
         self.handle(host, "sets alarm", Input::ChildSetsAlarm { child, run, number, change });
@@ -102,37 +103,11 @@ impl World {
     ) {
         let Some((process, _)) = self.process(host) else { return };
         let wall = self.clock(host).wall;
-        self.observe(&Observation::AlarmDelivered { child: child.clone(), at, wall });
         self.show_in_run(host, &child, run, |_| UserEvent::AlarmFired { due: at, clock: wall });
-        if let Some(boot) = self.up(host).map(|up| up.boot) {
-            self.observe(&Observation::AlarmHandling(boot, child.clone()));
-        }
+
         let after = self.draws.exponential("alarm handled", child.as_str(), number, HANDLING_TIME);
         let step = ChildStep::Alarm(AlarmStep::Handled(number));
         self.queue.add(self.now + after, SimEvent::Child(process, child, run, step));
-    }
-
-    /// Informs the invariants if every process knows that `child` has ended, so that a start begins a new life.
-    /// Pruning does not end a life (R34).
-    pub(super) fn observe_end_of_life(&mut self, child: &ChildId) {
-        let has_ended = |host| self.record_at(host, child).is_some_and(|(_, is_live)| !is_live);
-        if self.alarms.delays.contains_key(child)
-            && !self.oracle.is_declared(child)
-            && self.picture.of(child).is_empty()
-            && self.picture.open.values().flatten().all(|(other, _)| other != child)
-            && self.live().all(has_ended)
-        {
-            self.observe(&Observation::LifeEnded(child.clone()));
-        }
-    }
-
-    /// Passes the wall clock of each process to the invariants, before they look for overdue alarms.
-    pub(super) fn observe_wall_clocks(&mut self) {
-        let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
-        let clocks: Vec<_> = ups.map(|up| (up.boot, up.clock.read(self.now).wall)).collect();
-        for (boot, wall) in clocks {
-            self.observe(&Observation::WallClock(boot, wall));
-        }
     }
 
     /// Returns whether an alarm must wake `child` without a call: every member considers it due and knows an owner.

@@ -11,7 +11,11 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
 };
-use crate::{observation::Observation, plan::Op};
+use crate::{
+    observation::Observation,
+    plan::Op,
+    promise::{UserEvent, Work},
+};
 
 /// The shortest period, so that a mean of zero cannot stop virtual time.
 const MIN_PERIOD: Duration = Duration::from_millis(10);
@@ -46,19 +50,20 @@ impl World {
         run: RunId,
         is_busy: bool,
     ) {
-        let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
-        let boot = up.boot;
+        if self.current(process).is_none_or(|up| up.real.is_some()) {
+            return;
+        }
+
         if is_busy {
             self.handle(&process.host, "busy", Input::ChildBusy { child, run, number: 1 });
         } else {
-            self.observe(&Observation::Idle(boot, run));
+            self.show_in_run(&process.host, &child, run, |it| UserEvent::Finished(it, Work::Guard));
             self.handle(&process.host, "idle", Input::ChildIdle { child, run });
         }
     }
 
-    pub(super) fn grant_busy(&mut self, host: &MemberName, run: RunId) {
-        if let Some(boot) = self.up(host).map(|up| up.boot) {
-            self.observe(&Observation::Busy(boot, run));
-        }
+    pub(super) fn grant_busy(&mut self, host: &MemberName, child: &ChildId, run: RunId) {
+        self.observe(&Observation::Busy);
+        self.show_in_run(host, child, run, |it| UserEvent::Began(it, Work::Guard));
     }
 }

@@ -11,7 +11,10 @@ use super::{
     World,
     events::{Process, SimEvent},
 };
-use crate::observation::{Observation, Route};
+use crate::{
+    observation::{Observation, Route},
+    promise::UserEvent,
+};
 
 /// The first pause between two attempts. It doubles after each attempt.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
@@ -59,7 +62,11 @@ impl World {
                 Route::Retry
             }
         });
-        self.observe(&Observation::CallRouted { caller, child: child.clone(), route });
+        self.observe(&Observation::CallRouted(child.clone(), route));
+        if route == Route::NotFound {
+            self.show(&child, UserEvent::NotFound);
+        }
+
         if route == Route::Retry && backoff <= MAX_BACKOFF {
             self.queue.add(self.now + backoff, SimEvent::Call(process, child, backoff * 2));
         }

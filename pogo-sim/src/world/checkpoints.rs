@@ -13,7 +13,7 @@ use super::{
     events::{ChildStep, Process, SimEvent},
 };
 use crate::{
-    observation::{Checkpoint, Observation},
+    observation::Observation,
     plan::{Op, Trigger},
     promise::UserEvent,
 };
@@ -45,8 +45,11 @@ impl World {
         let boot = up.boot;
         self.exported += 1;
         let number = self.exported;
-        let checkpoint = Checkpoint { child: child.clone(), boot, run, state: number };
-        self.observe(&Observation::CheckpointRequested(checkpoint));
+        self.observe(&Observation::CheckpointRequested {
+            child: child.clone(),
+            boot,
+            state: number,
+        });
         self.show_in_run(&process.host, child, run, |writer| UserEvent::Wrote(writer, number));
 
         let state = write_state(number);
@@ -69,10 +72,7 @@ impl World {
         let event = if is_stored { UserEvent::Acknowledged } else { UserEvent::Refused };
         self.show_in_run(host, &child, run, |_| event(number));
 
-        let Some(up) = self.up(host).filter(|_| is_stored) else { return };
-        if up.runs.contains_key(&(child.clone(), run)) {
-            let checkpoint = Checkpoint { child, boot: up.boot, run, state: number };
-            self.observe(&Observation::CheckpointAcked(checkpoint));
+        if is_stored && self.up(host).is_some_and(|up| up.runs.contains_key(&(child, run))) {
             self.trigger(Trigger::Checkpoint, host);
         }
     }

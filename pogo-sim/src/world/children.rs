@@ -35,8 +35,6 @@ impl World {
         let inspect = up.node.inspect();
         let owned = inspect.owner(&start.child).is_some_and(|owner| owner.boot == boot);
         let record = inspect.record(&start.child);
-        let now = up.clock.local_time(self.now);
-        let decided = inspect.taken(&start.child).map(|at| now.since(at)).unwrap_or_default();
         let plan = ChildPlan::of_spec(&start.spec);
         let exclusivity = start.spec.resolved_exclusivity().unwrap_or(self.options.mode);
         let kind = start.spec.kind.clone();
@@ -58,7 +56,6 @@ impl World {
             token: start.token,
             record,
             owned,
-            decided,
         }));
         self.stats.starts += 1;
         self.idle.on_start(&start.child);
@@ -132,6 +129,10 @@ impl World {
         shutdown: Shutdown,
     ) {
         self.call_during_stop(&child, reason);
+        if matches!(reason, StopReason::Moving { .. }) {
+            self.show_in_run(host, &child, run, UserEvent::Moving);
+        }
+
         let Some((process, up)) = self.process_mut(host) else { return };
         let Some(found) = up.runs.get_mut(&(child.clone(), run)) else { return };
         found.stopping = true;

@@ -301,10 +301,9 @@ impl World {
             self.oracle.mark_manual(child);
         }
         let exists = self.record_at(host, child).is_some_and(|(_, is_live)| is_live);
-        self.observe_end_of_life(child);
         let toggle = match action {
             Action::Pause(_) => {
-                self.observe(&Observation::PauseRequested(child.clone()));
+                self.observe(&Observation::PauseRequested);
                 Toggle::Pause
             }
             Action::Resume(_) => Toggle::Resume,

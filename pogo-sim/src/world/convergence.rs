@@ -11,6 +11,7 @@ use super::World;
 use crate::{
     invariant::{AGREEMENT, Allowance, Violation},
     plan::{BackendKind, Options},
+    promise::RECOVERY,
     steady_state::{Known, Listed, NodeView, Rest},
 };
 
@@ -142,11 +143,11 @@ impl World {
         };
         self.replaced.iter().find(is_held).map_or(Ok(()), |id| {
             let what = "the pause of a replacement has not ended".to_owned();
-            Err(Violation { law: "S30 replacement", child: Some(id.clone()), what })
+            Err(Violation { law: RECOVERY, child: Some(id.clone()), what })
         })
     }
 
-    /// Checks that no node is still waiting to restore the groups or the load bound (L9).
+    /// Checks that no node is still waiting to restore the groups or the load bound.
     fn check_rebalanced(&self) -> Result<(), Violation> {
         let is_waiting = |name: &&MemberName| {
             let Some(node) = self.process(name).map(|(_, up)| up.node.inspect()) else {
@@ -163,7 +164,7 @@ impl World {
         };
         self.expected_hosts().find(is_waiting).map_or(Ok(()), |name| {
             let what = format!("{name} is still rebalancing");
-            Err(Violation { law: "L9 balanced", child: None, what })
+            Err(Violation { law: RECOVERY, child: None, what })
         })
     }
 

@@ -15,7 +15,6 @@ use super::{
     backend::{BackendOutput, Delivery, Joiner, Session, spec_child},
     boot_id,
     children::stop_reason,
-    deliveries::{StateRequests, report_child},
     events::{Process, SimEvent},
     host::{Host, RunningProcess},
     node_config,
@@ -42,9 +41,6 @@ const MAX_CONTACT_DEPTH: u32 = 16;
 const CHECK_EVERY: u64 = 128;
 /// A write of at most this many bytes takes no time to send.
 const SMALL_WRITE: usize = 16 * 1024;
-/// The reason of a stop whose state could not be stored before the member's quorum or lease expired (R17).
-const OWNERSHIP_EXPIRED: &str = "this member no longer owns the child";
-
 impl World {
     /// Starts the process of a host.
     pub(super) fn boot(&mut self, name: &MemberName) {
@@ -84,7 +80,6 @@ impl World {
             observer: Observer::default(),
             uplink_free_at: self.now,
             published_by: self.now,
-            state_requests: StateRequests::new(),
         });
         let process = host.process(name);
         self.backend.configure_quorum(self.options.quorum);
@@ -186,7 +181,6 @@ impl World {
     /// Records a backend event and passes it to the node.
     pub(super) fn take_event(&mut self, host: &MemberName, event: Event) {
         self.record_event(host, &event);
-        self.observe_delivered(host, &event);
         self.handle(host, event_name(&event), Input::Membership(event));
     }
 
@@ -203,7 +197,6 @@ impl World {
             Event::Reset { .. } => self.record(Fact::SnapshotBegan { host }),
             Event::Synced => self.record(Fact::Synced { host }),
             Event::MemberUp(member) => {
-                self.record_role_change(&host, member);
                 let boot = member.id.boot;
                 let incarnation = member.id.incarnation;
                 let status = Some(member.status);
@@ -222,25 +215,6 @@ impl World {
         }
     }
 
-    /// Records that a member leaves the view of `host` if its role changes. Placement treats it like a new member (R42).
-    fn record_role_change(
-        &mut self,
-        host: &MemberName,
-        member: &pogo_core::membership::MemberInfo,
-    ) {
-        if self.options.quorum.is_none() {
-            return;
-        }
-        let Some(up) = self.up(host) else { return };
-        let known = up.node.inspect().members();
-        if known.iter().any(|it| it.id == member.id && it.role != member.metadata.role()) {
-            let mut members = up.node.inspect().view().members;
-            members.retain(|it| *it != member.id.boot);
-            up.view = None;
-            self.record(Fact::Views { host: host.clone(), members });
-        }
-    }
-
     /// Passes an input to a node and executes the resulting outputs.
     pub(super) fn handle(&mut self, name: &MemberName, label: &'static str, input: Input) {
         if self.violation.is_some() {
@@ -248,8 +222,6 @@ impl World {
         }
         let clock = self.clock(name);
         let now = self.now;
-        let kept = self.kept_before_pass(name, clock);
-        let is_timeout = matches!(input, Input::Timeout);
         if Watch::heeds(&input)
             && let Some(up) = self.hosts.get(name).and_then(|host| host.up.as_ref())
         {
@@ -278,7 +250,6 @@ impl World {
         if drain.is_some() {
             self.begin_leaving(name, drain);
         }
-        self.observe_pass(name, &kept, is_timeout);
         if may_change_view(label) {
             self.record_view(name);
         }
@@ -308,7 +279,7 @@ impl World {
         Some((process, host.up.as_mut()?))
     }
 
-    pub(super) fn record_view(&mut self, name: &MemberName) {
+    fn record_view(&mut self, name: &MemberName) {
         let Some(up) = self.up(name) else { return };
         let view = up.node.inspect().view();
         if up.view != Some(view.digest) {
@@ -338,9 +309,7 @@ impl World {
         let Some(output) = self.execute_real(name, output) else { return };
         match output {
             Output::Membership(id, request) => {
-                self.observe_balanced_reports(name, &request);
                 self.note_collection(&request);
-                self.await_states(name, id, &request);
                 self.send(name, id, request);
             }
             Output::ProbeAll(on) => {
@@ -366,7 +335,7 @@ impl World {
             Output::Checkpointed { child, run, number, refusal } => {
                 self.answer_checkpoint(name, child, run, number, refusal.is_none());
             }
-            Output::BusyGranted { run, .. } => self.grant_busy(name, run),
+            Output::BusyGranted { child, run, .. } => self.grant_busy(name, &child, run),
             Output::AwaitRequests { child, run, number } => {
                 self.await_requests(name, child, run, Some(number));
             }
@@ -376,7 +345,6 @@ impl World {
             }
             Output::AlarmStored { child, run, number, refusal: None } => {
                 self.show_in_run(name, &child, run, |_| UserEvent::AlarmAcknowledged(number));
-                self.observe(&Observation::AlarmAcked(child, number));
             }
             Output::CheckChild(spec) => self.begin_check(name, spec),
             // After `Output::Stopped`, the clients of the process have already lost their calls.
@@ -387,24 +355,10 @@ impl World {
         }
     }
 
-    fn observe_balanced_reports(&mut self, name: &MemberName, request: &MembershipRequest) {
-        let MembershipRequest::Publish(updates) = request else { return };
-        if self.options.max_load.is_none() && !self.options.groups {
-            return;
-        }
-        for child in updates.iter().filter_map(|it| report_child(&it.key)) {
-            if self.options.balances(&child)
-                && let Some((_, up)) = self.process(name)
-            {
-                let by = up.boot;
-                let released_to = up.node.inspect().released_to(&child);
-                self.observe(&Observation::BalancedReport { by, child, released_to });
-            }
-        }
-    }
-
     /// Passes a node its lease deadline and peer probe results, on its own clock.
     fn send_contact(&mut self, name: &MemberName) {
+        self.renew_leases(name);
+
         let now = self.now;
         let Some((process, up)) = self.process(name) else { return };
         let (Some(session), clock) = (up.session, up.clock) else { return };
@@ -437,7 +391,6 @@ impl World {
     /// Handles an event that a node emits to its subscribers.
     fn handle_node_event(&mut self, name: &MemberName, event: node::Event) {
         self.track_idle_state(name, &event);
-        self.track_cost(&event);
         self.show_loss(&event);
         let host = name.clone();
         match &event {
@@ -445,12 +398,10 @@ impl World {
                 return self.record(Fact::NodeBroke { host, what: what.clone() });
             }
             node::Event::Rejected { id, .. } => {
-                self.observe(&Observation::Rejected(host, id.clone()));
+                self.observe(&Observation::Rejected(id.clone()));
             }
-            node::Event::RejectionWithdrawn { id } => {
-                self.observe(&Observation::RejectionWithdrawn(host.clone(), id.clone()));
-                // The member publishes this as a cordon and an uncordon (R31).
-                self.record(Fact::Cordon(host));
+            node::Event::RejectionWithdrawn { .. } => {
+                self.observe(&Observation::RejectionWithdrawn);
             }
             node::Event::Member(me) if me.is_me => {
                 self.track_probation(host, me);
@@ -474,10 +425,7 @@ impl World {
             node::Event::RunExited { id, completed: true, .. } if self.application.is_some() => {
                 self.note_completion(name, id);
             }
-            node::Event::StopUndone { id, reason } => {
-                if reason == OWNERSHIP_EXPIRED {
-                    self.observe(&Observation::DeadlineExpired);
-                }
+            node::Event::StopUndone { id, .. } => {
                 if let Some(boot) = self.up(name).map(|up| up.boot) {
                     self.picture.undo_stop(id, boot);
                 }
@@ -497,7 +445,6 @@ impl World {
     }
 
     pub(super) fn send(&mut self, name: &MemberName, id: RequestId, request: MembershipRequest) {
-        self.observe_sent(name, &request);
         let Some((process, up)) = self.process(name) else { return };
         let Some(session) = up.session else {
             let answer = Answer::Failed(MembershipError::SessionEnded);
@@ -555,7 +502,6 @@ impl World {
 
     pub(super) fn answer(&mut self, process: &Process, id: RequestId, answer: Answer) {
         if self.current(process).is_some() {
-            self.observe_returned_states(&process.host, id, &answer);
             self.route_answer(&process.host, id, answer);
         }
     }
@@ -579,7 +525,7 @@ fn written_bytes(request: &MembershipRequest) -> usize {
 }
 
 /// Returns whether this kind of input can change a node's view. Cordons in members' owned records
-/// are picked up at the next such input and before the steady-state checks.
+/// are picked up at the next such input.
 fn may_change_view(input: &str) -> bool {
     matches!(input, "synced" | "member up" | "member down" | "shared")
 }

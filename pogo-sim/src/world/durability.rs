@@ -3,7 +3,7 @@
 //! A change is acknowledged once a second member has it, unless the member is alone. If the last
 //! member with a copy exits, the change may legitimately be lost.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
@@ -15,7 +15,6 @@ use pogo_core::{
 use super::{World, backend::spec_child};
 use crate::{
     invariant::{Allowance, BACKEND_CONTRACT},
-    observation::Observation,
     observed_state::Host,
     oracle::{Change, Heard, Outcome},
     plan::{BackendKind, roles::is_client},
@@ -39,15 +38,14 @@ impl World {
         // The member may already have combined its change with another, which raises only the hash (R32).
         stamp.version.hash = 0;
         // It may also have stamped its update again, above a concurrent start. That is a further write (R2).
-        if let Some(base) = base
-            && stamp.version.is_update()
-        {
-            stamp.version.hlc = base.version.hlc.min(stamp.version.hlc);
+        if stamp.version.is_update() {
+            stamp.version.hlc = base.map_or(0, |base| base.version.hlc).min(stamp.version.hlc);
         }
         if self.options.backend != BackendKind::Gossip {
             return;
         }
-        let Some(seen) = self.picture.hosts.get(host) else { return };
+        // The feed of a leaving member may have ended, so it does not show whether that member is alone.
+        let Some(seen) = self.picture.hosts.get(host).filter(|it| !it.leaving) else { return };
         let is_own = stamp.version.is_by(seen.boot);
         // A joining process does not count as a replica, because its join may still be rejected.
         let is_alone = !seen.sees.keys().any(|boot| {
@@ -169,7 +167,6 @@ impl World {
             .any(|(name, host)| host.joined && host.paused.is_none() && !is_client(name));
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
             self.record(Fact::Disturbed("the last member has ended"));
-            self.observe_data_loss(BTreeSet::new());
         }
         let mut lost = Vec::new();
         for child in self.oracle.children() {
@@ -188,12 +185,6 @@ impl World {
         for (child, index) in lost {
             self.oracle.answered(&child, index, Outcome::Unknown);
         }
-    }
-
-    /// Informs the invariants that the backend may have lost any write, except for the states of the `intact` children.
-    pub(super) fn observe_data_loss(&mut self, intact: BTreeSet<ChildId>) {
-        self.observe(&Observation::WritesLost);
-        self.observe(&Observation::StatesLost { intact });
     }
 
     /// Informs the oracle of the spec records that a request may delete (R19).

@@ -62,8 +62,6 @@ pub(super) enum SimEvent {
     Request(Process, RequestId, Request),
     /// A member is told to drain within this time, or to stop.
     Leave(Process, Option<Duration>),
-    /// The deadline of a member's drain passes.
-    DrainDeadline(Process),
     /// A backend output reaches a member.
     Delivery(Process, BackendOutput),
     /// A paused process resumes.
@@ -100,7 +98,6 @@ impl SimEvent {
             | Self::Restart(_)
             | Self::HubTimeout
             | Self::Noticed
-            | Self::DrainDeadline(_)
             | Self::Write(..)
             | Self::Call(..)
             | Self::Apply(..)

@@ -1,6 +1,4 @@
 //! The deadline that the runtime checks before each step of a singleton (R16, R17).
-//!
-//! Only the plans of a profile have these fences, because the promises judge steps.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -74,6 +72,14 @@ impl World {
         let mut fence = Fence { source, until: Timestamp::ZERO, is_closed: false };
         fence.renew_quorum(up.node.inspect());
         up.fences.insert(run, fence);
+    }
+
+    /// Gives the runs of a process the latest deadline of their lease, which they keep if the session ends.
+    pub(super) fn renew_leases(&mut self, host: &MemberName) {
+        let runs = self.up(host).into_iter().flat_map(|up| up.fences.keys().copied());
+        for run in runs.collect::<Vec<_>>() {
+            self.may_poll(host, run);
+        }
     }
 
     /// Returns whether the runtime would poll this run now.

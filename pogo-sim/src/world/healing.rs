@@ -112,7 +112,7 @@ impl World {
     /// may need them, and a probation that ended later would move children in steady state.
     pub(super) fn readmit_members(&mut self) {
         let is_excluded = |name: &&MemberName| {
-            let process = self.process(name).filter(|_| self.picture.cordoned.contains_key(*name));
+            let process = self.process(name).filter(|_| self.picture.cordoned.contains(*name));
             process.is_some_and(|(_, up)| {
                 let members = up.node.inspect().members();
                 members.iter().any(|it| it.is_me && (it.forgotten || it.probation))

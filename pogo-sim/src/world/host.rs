@@ -18,8 +18,8 @@ use pogo_core::{
 use tokio::time::Instant;
 
 use super::{
-    backend::Session, deliveries::StateRequests, events::Process, fences::Fence, requests::Handler,
-    stalls::Stall, supervisor_handles::Handles,
+    backend::Session, events::Process, fences::Fence, requests::Handler, stalls::Stall,
+    supervisor_handles::Handles,
 };
 use crate::{
     invariant::Observer,
@@ -78,7 +78,6 @@ pub(super) struct RunningProcess {
     pub(super) uplink_free_at: Timestamp,
     /// When the records that the process has published so far will have reached the backend.
     pub(super) published_by: Timestamp,
-    pub(super) state_requests: StateRequests,
 }
 
 /// An execution of a child.

@@ -100,11 +100,6 @@ impl World {
         let spec = |id: &ChildId| self.options.with_rule(plan.spec(id.clone(), kind.clone()));
         let specs: Vec<_> = children.iter().map(spec).collect();
         let (process, _) = self.process(&host)?;
-        // Any member that knows the manifest may prune a child, even if this call writes nothing (R34).
-        for (child, _) in self.lists.changes(Some(revision)).into_iter().filter(|it| it.1.is_none())
-        {
-            self.observe(&Observation::Pruning(child));
-        }
         self.lists.calls.push((process.clone(), revision));
         let apply =
             async move |member: Supervisor<()>| member.apply_set(SET, revision.into(), specs).await;
@@ -164,13 +159,10 @@ impl World {
         if matches!(request, ListRequest::Declare(..)) || self.application.is_some() {
             changes.extend(self.list_changes(host).into_iter().filter(|(_, plan)| plan.is_none()));
         }
-        for (child, plan) in &changes {
+        for (child, _) in &changes {
             self.lists.children.insert(child.clone());
             if self.application.is_some() {
                 self.oracle.mark_copy(child);
-            }
-            if plan.is_none() {
-                self.observe(&Observation::Pruning(child.clone()));
             }
         }
         changes.into_iter().map(|(child, plan)| Action::Listed(child, plan)).collect()

@@ -15,7 +15,6 @@ mod children;
 mod clients;
 mod convergence;
 mod crash_suspects;
-mod deliveries;
 mod driver;
 mod duplicate_names;
 mod durability;
@@ -34,7 +33,6 @@ mod output_hash;
 mod phases;
 mod plan_execution;
 mod real_children;
-mod rebalancing;
 mod recovery;
 mod replacements;
 mod requests;
@@ -175,7 +173,7 @@ pub(crate) struct World {
     picture: Picture,
     oracle: Oracle,
     laws: Laws,
-    /// The checker of the promises, if the plan has a profile.
+    /// The checker of the promises. The test kit has its own.
     promises: Option<Promises>,
     watch: Watch,
     trace: Vec<(Timestamp, Fact)>,
@@ -257,7 +255,7 @@ impl World {
                 .lagging(options.lag())
                 .with_default_mode(options.mode),
             laws: invariants_of(&options),
-            promises: options.profile.map(|_| Promises::new(plan)),
+            promises: Some(Promises::new(plan)),
             watch: Watch::new(),
             trace: Vec::new(),
             trace_hash: TraceHash::default(),
@@ -368,11 +366,6 @@ impl World {
                 self.handle(&process.host, "client", Input::Client(id, request));
             }
             SimEvent::Leave(process, drain) => self.leave(&process, drain),
-            SimEvent::DrainDeadline(process) => {
-                if self.current(&process).is_some() {
-                    self.observe(&Observation::DeadlineExpired);
-                }
-            }
             SimEvent::Delivery(process, what) => self.handle_backend_output(&process, what),
             SimEvent::Resume(process) => self.resume(&process),
             SimEvent::Fence(process) => self.fence(&process),

@@ -9,7 +9,7 @@ use super::{
     World,
     events::{Process, SimEvent},
 };
-use crate::{observation::Observation, plan::Trigger, promise::UserEvent, trace_event::Fact};
+use crate::{plan::Trigger, promise::UserEvent, trace_event::Fact};
 
 impl World {
     /// Schedules a decision if the member's instance of `child` waits for one.
@@ -29,7 +29,6 @@ impl World {
         if self.current(process).is_none_or(|up| up.node.inspect().start_empty(child).is_none()) {
             return;
         }
-        self.observe(&Observation::StartedEmpty(child.clone()));
         self.record(Fact::LossAccepted { child: child.clone() });
         self.show(child, UserEvent::LossAccepted);
 

@@ -26,9 +26,6 @@ const KILLED_AGAIN: Duration = Duration::from_secs(60);
 const STRIKES: usize = 6;
 /// The time after which the pause of an interrupted replacement ends (R41).
 const HOLD_TIME: Duration = Duration::from_secs(45);
-/// The longest wait for a pause between the retries of rejections. Their delays grow, so such a pause comes soon (R31).
-const RETRIES_TIME: Duration = Duration::from_secs(180);
-
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
         self.take_plan(plan);
@@ -36,11 +33,11 @@ impl World {
         let end = plan.ops.iter().map(|(at, _)| *at).max().unwrap_or_default();
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
-        if self.promises.is_some() {
+        if self.options.profile.is_some() {
             return self.judge_recovery();
         }
 
-        let is_at_rest = self.settle() && self.settle_between_retries();
+        let is_at_rest = self.settle();
         self.lists.finish();
         self.running = self
             .picture
@@ -68,11 +65,9 @@ impl World {
             self.readmit_members();
             self.wake_idle_children();
             self.repeat_newest_list();
-            let hold = if self.replaced.is_empty() { Duration::ZERO } else { HOLD_TIME };
-            let deadline = began.max(self.last_strike) + hold + self.options.settle;
-            // L5 accepts no steady state while delayed messages may still be in flight.
+            let deadline = began.max(self.last_strike) + self.settle_time();
+            // There is no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));
-            self.observe_wall_clocks();
             let checked = self.check_converged();
             match checked {
                 Ok(()) if self.now >= self.earliest_convergence => return true,
@@ -90,27 +85,10 @@ impl World {
         false
     }
 
-    /// Converges at a time at which no member will retry a rejection during the quiet phase. Returns whether it did.
-    fn settle_between_retries(&mut self) -> bool {
-        let deadline = self.now + RETRIES_TIME;
-        let must_wait = |world: &Self| {
-            let mut processes = world.expected_hosts().filter_map(|it| world.process(it));
-            let is_near = processes.any(|(_, up)| {
-                up.node.inspect().retries_by(up.clock.local_time(world.now + world.options.quiet))
-            });
-
-            is_near && world.now < deadline && world.violation.is_none()
-        };
-
-        while must_wait(self) {
-            while must_wait(self) {
-                self.run_until(self.now + CHECK_INTERVAL);
-            }
-            if !self.settle() {
-                return false;
-            }
-        }
-        true
+    /// Returns the time that the cluster has to recover.
+    pub(super) fn settle_time(&self) -> Duration {
+        let hold = if self.replaced.is_empty() { Duration::ZERO } else { HOLD_TIME };
+        self.options.settle + hold
     }
 
     /// Records that a child crashed its member.
@@ -137,12 +115,9 @@ impl World {
         if self.violation.is_some() {
             return;
         }
-        // A cordon changes views through an owned record, which does not trigger a view check.
-        let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
-        for name in &names {
-            self.record_view(name);
-        }
+
         self.record(Fact::Phase("quiet"));
+        self.promises.iter_mut().for_each(|promises| promises.set_settled(true));
         self.run_until(self.now + self.options.quiet);
         self.check_all_nodes();
     }
@@ -160,6 +135,8 @@ impl World {
             return;
         }
         self.record(Fact::Phase("serve"));
+        self.promises.iter_mut().for_each(|promises| promises.set_settled(false));
+
         let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
         let fresh: Vec<(MemberName, ChildId)> = names
             .iter()

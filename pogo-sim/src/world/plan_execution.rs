@@ -14,7 +14,6 @@ use super::{
     host::{Host, HostClock, RunningProcess},
 };
 use crate::{
-    observation::Observation,
     plan::{Op, Plan},
     trace_event::Fact,
 };
@@ -109,18 +108,13 @@ impl World {
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
             Op::Cordon { via, member } => self.submit(via, Action::Cordon(member)),
-            Op::ForgetMember { via, member } => self.forget_member(via, member),
+            Op::ForgetMember { via, member } => self.submit(via, Action::Forget(member)),
             Op::Uncordon { via, member } => self.submit(via, Action::Uncordon(member)),
         }
     }
 
     pub(crate) fn submit(&mut self, via: MemberName, action: Action) {
         self.ask(via, Attempt { action, tries: 0 });
-    }
-
-    fn forget_member(&mut self, via: MemberName, member: MemberName) {
-        self.observe(&Observation::ForgetRequested(member.clone()));
-        self.submit(via, Action::Forget(member));
     }
 
     pub(super) fn crash(&mut self, name: &MemberName, silent: bool) {
@@ -184,11 +178,6 @@ impl World {
                 self.strike_announced(name);
             }
             self.record(Fact::Leaving { host: name.clone(), deadline });
-            if let Some(((process, up), deadline)) = self.process(name).zip(deadline) {
-                let expires = up.clock.local_time(self.now) + deadline;
-                let at = up.clock.world_time(expires, self.now);
-                self.queue.add(at, SimEvent::DrainDeadline(process));
-            }
         }
         begins
     }

@@ -32,7 +32,6 @@ use super::{
 };
 use crate::{
     invariant::{Laws, Violation},
-    observation::Observation,
     observed_state::Picture,
     plan::{BackendKind, Options, Plan, roles::is_client},
     trace_event::Fact,
@@ -95,7 +94,8 @@ impl fmt::Debug for Application {
 impl World {
     /// Creates a world whose members run `application`. It schedules only the plan's operations at time zero.
     pub(crate) fn with_application(plan: &Plan, application: Application, laws: Laws) -> Self {
-        let mut world = Self { application: Some(application), laws, ..Self::new(plan) };
+        let mut world =
+            Self { application: Some(application), laws, promises: None, ..Self::new(plan) };
         let mut boots = plan.clone();
         boots.ops.retain(|(at, _)| at.is_zero());
         world.oracle.allow_idle();
@@ -215,12 +215,7 @@ impl World {
                 self.record(Fact::Stuck { host: name, child: child.clone(), run: *run });
                 "stuck"
             }
-            Input::ChildSuspends { child, .. } => {
-                if let Some(boot) = self.up(host).map(|up| up.boot) {
-                    self.observe(&Observation::Suspends(boot, child.clone()));
-                }
-                "suspends"
-            }
+            Input::ChildSuspends { .. } => "suspends",
             Input::ChildSetsAlarm { .. } => "sets alarm",
             Input::ChildHandledAlarm { .. } => "handled alarm",
             Input::ChildSetsStatus { .. } => "status",

@@ -28,7 +28,7 @@ impl World {
         }
 
         self.record(Fact::Phase("quiet"));
-        self.promises.iter_mut().for_each(Promises::settle);
+        self.promises.iter_mut().for_each(|promises| promises.set_settled(true));
 
         let quiet_until = self.now + self.options.quiet;
         self.await_reads();
@@ -39,7 +39,7 @@ impl World {
     /// Runs until all children have been in order for the time `quiet`, without any start.
     fn await_recovery(&mut self) {
         self.record(Fact::Phase("settle"));
-        let deadline = self.now + self.options.settle + 2 * self.options.operator_delay;
+        let deadline = self.now + self.settle_time() + 2 * self.options.operator_delay;
         let mut calm_since = self.now.max(self.earliest_convergence);
 
         while self.violation.is_none() && self.now < calm_since + self.options.quiet {
@@ -169,9 +169,11 @@ fn is_excluded(process: &RunningProcess) -> bool {
 
 fn listing(process: &RunningProcess, child: &ChildId) -> Listed {
     let Some(child) = process.node.inspect().child(child) else { return Listed::Absent };
+    let is_waiting = child.waits_for.is_some();
 
     match (child.status, child.member) {
-        (Status::Paused, _) => Listed::Paused,
+        // A replacement's pause ends by itself.
+        (Status::Paused, _) if !is_waiting => Listed::Paused,
         (Status::Running, Some(member)) => Listed::Running(member),
         (status, _) => Listed::Unsettled(format!("{status:?}, waits for {:?}", child.waits_for)),
     }

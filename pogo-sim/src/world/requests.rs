@@ -13,7 +13,7 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
 };
-use crate::observation::Observation;
+use crate::promise::{UserEvent, Work};
 
 /// The shortest request, so that a mean of zero cannot stop virtual time.
 const MIN_DURATION: Duration = Duration::from_millis(10);
@@ -45,7 +45,6 @@ impl World {
     pub(super) fn read_request(&mut self, process: &Process, child: &ChildId, run: RunId) {
         let Some(&each) = self.traffic.get(child).filter(|_| !self.is_healing) else { return };
         let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
-        let boot = up.boot;
         let found = up.runs.get_mut(&(child.clone(), run)).filter(|it| !it.stopping);
         let handler = found.map(|it| &mut it.handler);
         let Some(handler) = handler.filter(|it| !it.is_open && it.awaited.is_none()) else {
@@ -56,17 +55,16 @@ impl World {
         let counter = run.get() << 32 | handler.read;
         let lasts = self.draws.exponential("request", child.as_str(), counter, each);
         let ends = self.now + lasts.min(each.saturating_mul(2)).max(MIN_DURATION);
-        self.observe(&Observation::RequestRead(boot, run));
+        self.show_in_run(&process.host, child, run, |it| UserEvent::Began(it, Work::Request));
         self.queue
             .add(ends, SimEvent::Child(process.clone(), child.clone(), run, ChildStep::Replies));
     }
 
     pub(super) fn reply(&mut self, process: &Process, child: &ChildId, run: RunId) {
         let Some(up) = self.current(process) else { return };
-        let boot = up.boot;
         let Some(found) = up.runs.get_mut(&(child.clone(), run)) else { return };
         found.handler.is_open = false;
-        self.observe(&Observation::RequestAnswered(boot, run));
+        self.show_in_run(&process.host, child, run, |it| UserEvent::Finished(it, Work::Request));
         self.report_requests(process, child, run);
         self.read_request(process, child, run);
     }

@@ -13,7 +13,7 @@ use pogo_core::{
     runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
 
-use super::{World, backend::spec_child, children::read_state};
+use super::{World, backend::spec_child};
 use crate::{
     observation::Observation,
     oracle::{ChangeIndex, Outcome, Toggle},
@@ -140,11 +140,10 @@ impl World {
         let saved = snapshot
             .filter(|_| self.application.is_none())
             .and_then(|it| internal::saved_child(&it, &child)?.saved_state());
-        let state = saved.as_ref().map(read_state);
         self.observe(&Observation::Restoring {
             child,
-            state,
-            revived: revival.as_ref().map(|_| stamp.version),
+            has_state: saved.is_some(),
+            is_revived: revival.is_some(),
         });
         self.restores(host)?.revivals.insert(record, revival?);
         Some(())

@@ -1,10 +1,8 @@
 //! Executes a plan's store operations and reports their effects to the invariants.
 
-use std::collections::BTreeSet;
-
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
-    record::{Key, Stamp},
+    record::Stamp,
     time::Timestamp,
 };
 
@@ -13,14 +11,13 @@ use crate::{
     invariant::Violation,
     plan::{BackendKind, StoreOp},
     store::StoreModel,
-    trace_event::{Fact, STORE_SPACE},
+    trace_event::Fact,
 };
 
 impl World {
     pub(super) fn operate_store(&mut self, op: &StoreOp) {
         let now = self.now;
         self.wait_for_slow_requests();
-        let states_before = self.stored_states();
         let Some(store) = self.backend.store() else { return };
         // A refused expulsion is not a fault, so the invariants allow it no effect.
         if matches!(op, StoreOp::Expel(member) if !store.can_expel(member)) {
@@ -35,10 +32,9 @@ impl World {
         if may_lose && matches!(op, StoreOp::RestoreAbove) {
             self.record(Fact::CopyOpened);
         }
-        let is_space = matches!(op, StoreOp::Full(_));
-        self.record(Fact::Disturbed(if is_space { STORE_SPACE } else { "the store" }));
+        self.record(Fact::Disturbed("the store"));
         if may_lose {
-            self.on_store_loss(&states_before);
+            self.on_store_loss();
         }
         self.record_feed_delay();
         self.record_store_partition();
@@ -51,20 +47,8 @@ impl World {
         self.earliest_convergence = self.earliest_convergence.max(arrived.unwrap_or_default());
     }
 
-    /// Returns the stamp of each state record in the store.
-    fn stored_states(&mut self) -> BTreeSet<(ChildId, Stamp)> {
-        let Some(store) = self.backend.store() else { return BTreeSet::new() };
-        let stored = |child: &ChildId| {
-            let record = store.record(&Key::new(format!("state/{child}")))?;
-            Some((child.clone(), record.stamp))
-        };
-        self.oracle.children().filter_map(stored).collect()
-    }
-
-    fn on_store_loss(&mut self, states_before: &BTreeSet<(ChildId, Stamp)>) {
+    fn on_store_loss(&mut self) {
         self.has_lost_data = true;
-        let intact = &self.stored_states() & states_before;
-        self.observe_data_loss(intact.into_iter().map(|(child, _)| child).collect());
         self.oracle.lost_data(self.now);
         self.lose_changes();
     }

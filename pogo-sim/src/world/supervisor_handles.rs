@@ -28,10 +28,9 @@ use super::{
     clients::{Action, Attempt},
     events::SimEvent,
     host::SharedClock,
-    replacements::Replacements,
     snapshots::Restores,
 };
-use crate::{plan::ChildPlan, trace_event::Fact};
+use crate::plan::ChildPlan;
 
 /// The runtime of members without real children. A supervisor needs one, but such a member spawns nothing on it.
 static UNUSED_RUNTIME: LazyLock<Option<Runtime>> =
@@ -45,21 +44,13 @@ pub(super) struct Handles {
     pub(super) driver: ManualDriver,
     pub(super) clock: Arc<SharedClock>,
     pub(super) restores: Restores,
-    pub(super) replacements: Replacements,
     pub(super) tasks: Vec<Task>,
     sleeps: Vec<(Timestamp, oneshot::Sender<()>)>,
 }
 
 impl Handles {
     pub(super) fn new(driver: ManualDriver, clock: Arc<SharedClock>) -> Self {
-        Self {
-            driver,
-            clock,
-            restores: Restores::default(),
-            replacements: Replacements::new(),
-            tasks: Vec::new(),
-            sleeps: Vec::new(),
-        }
+        Self { driver, clock, restores: Restores::default(), tasks: Vec::new(), sleeps: Vec::new() }
     }
 
     fn without_children() -> Option<Self> {
@@ -153,15 +144,9 @@ impl World {
                 self.forward_request(host, id, request);
             }
             HandleEffect::Input(Input::Shutdown) => self.leave(&process, None),
-            HandleEffect::Input(input @ Input::AllowLists(_)) => {
-                // Like a cordon, a new allow-list changes owners.
-                self.record(Fact::Cordon(host.clone()));
-                self.handle(host, "allow-lists", input);
-            }
             HandleEffect::Input(input) => self.handle(host, "signal", input),
             HandleEffect::Backend(id, request) => {
                 self.note_direct_request(host, id, &request);
-                self.note_replacing_writes(host, &request);
                 self.send(host, id, request);
             }
             HandleEffect::Sleep(delay, sleeper) => {
@@ -197,7 +182,6 @@ impl World {
 
     /// Delivers a backend response to the node, and to the handle that has requested it.
     pub(super) fn route_answer(&mut self, host: &MemberName, id: RequestId, answer: Answer) {
-        self.observe_response(host, &answer);
         if self.note_direct_response(host, id, &answer) {
             self.wake_tasks(host);
         }
@@ -231,7 +215,7 @@ impl World {
                 vec![Action::Restart(id.clone())]
             }
             Request::Hold(id, _) => {
-                self.observe(&crate::observation::Observation::PauseRequested(id.clone()));
+                self.observe(&crate::observation::Observation::PauseRequested);
                 vec![Action::Restart(id.clone())]
             }
             Request::Pause(id) => vec![Action::Pause(id.clone())],

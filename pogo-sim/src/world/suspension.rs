@@ -15,10 +15,7 @@ use super::{
     clients::{Action, Attempt},
     events::{ChildStep, Process, SimEvent},
 };
-use crate::{
-    observation::{Checkpoint, Observation},
-    plan::Op,
-};
+use crate::{observation::Observation, plan::Op, promise::UserEvent};
 
 /// The shortest time between two events, so that a mean of zero cannot stop virtual time.
 const MIN_INTERVAL: Duration = Duration::from_millis(1);
@@ -28,7 +25,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) struct IdleChildren {
     all: BTreeSet<ChildId>,
     /// The final states of idle runs. Each counts as acknowledged once its member lists the child as idle.
-    unstored: BTreeMap<(ChildId, BootId), Checkpoint>,
+    unstored: BTreeMap<(ChildId, BootId), u64>,
 }
 
 impl IdleChildren {
@@ -71,8 +68,6 @@ impl World {
         };
         let is_serving = up.runs.get(&(child.clone(), run)).is_some_and(|it| it.handler.is_open);
         if !is_serving && up.node.inspect().may_go_idle(child) {
-            let boot = up.boot;
-            self.observe(&Observation::Suspends(boot, child.clone()));
             self.handle(
                 &process.host,
                 "suspends",
@@ -111,8 +106,7 @@ impl World {
         if let Some(it) =
             instances.find(|it| it.host == *host && it.run == run && it.stopping == Some("idle"))
         {
-            let checkpoint = Checkpoint { child: child.clone(), boot: it.boot, run, state };
-            self.idle.unstored.insert((child.clone(), it.boot), checkpoint);
+            self.idle.unstored.insert((child.clone(), it.boot), state);
         }
     }
 
@@ -124,11 +118,10 @@ impl World {
             _ => return,
         };
         let Some(boot) = self.up(host).map(|up| up.boot) else { return };
-        if let Some(checkpoint) =
-            self.idle.unstored.remove(&(child.clone(), boot)).filter(|_| is_stored)
+        if let Some(state) = self.idle.unstored.remove(&(child.clone(), boot)).filter(|_| is_stored)
         {
             self.observe(&Observation::IdleStateStored);
-            self.observe(&Observation::CheckpointAcked(checkpoint));
+            self.show(child, UserEvent::Acknowledged(state));
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl World {
-    /// Judges an event and adds it to the trace, if the plan has a profile.
+    /// Judges an event and adds it to the trace.
     pub(super) fn show(&mut self, child: &ChildId, event: UserEvent) {
         let Some(promises) = &mut self.promises else { return };
         let verdict = promises.observe(child, &event);

@@ -1,6 +1,9 @@
-//! The load bound and groups across joins, drains and crashes. L9 checks each final placement.
+//! The load bound and groups across joins, drains and crashes.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+};
 
 use pogo_test_support::by_tier;
 
@@ -96,7 +99,17 @@ fn rolling_restart_moves_most_children_once() {
 fn groups_start_in_place_and_spread_over_new_members() {
     for backend in BACKENDS {
         let settings = format!("backend={backend} groups=true");
-        assert_eq!(starts(&run(&cluster(&settings, 5, 32, ""))), 32, "{backend}");
+        let outcome = run(&cluster(&settings, 5, 32, ""));
+        assert_eq!(starts(&outcome), 32, "{backend}");
+
+        // The children are spread over members, kept together, and spread over three zones.
+        let used = |children: std::ops::Range<u8>, places| {
+            let member = |child| outcome.running[format!("c{child}").as_str()].as_str();
+            let place = |child| member(child)[1..].parse::<u8>().unwrap() % places;
+            children.map(place).collect::<BTreeSet<_>>().len()
+        };
+        assert_eq!([used(0..4, 5), used(4..7, 5), used(7..10, 3)], [4, 1, 3], "{backend}");
+
         let plan = cluster(&settings, 1, 4, "") + "9000 boot m1\n12000 boot m2\n15000 boot m3";
         assert_eq!(loads(&run(&plan)), [1; 4], "{backend}");
     }

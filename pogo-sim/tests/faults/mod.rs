@@ -22,7 +22,7 @@ use pogo_sim::{
 };
 
 /// Runs a plan and asserts that it violates no invariant.
-fn run(text: &str) -> Outcome {
+pub(crate) fn run(text: &str) -> Outcome {
     let plan: Plan = text.parse().unwrap();
     let outcome = run_plan(&plan);
     assert_eq!(outcome.violation, None, "{text}");
@@ -33,12 +33,12 @@ fn name(text: &str) -> MemberName {
     MemberName::new(text).unwrap()
 }
 
-fn at(millis: u64) -> Timestamp {
+pub(crate) fn at(millis: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_millis(millis)
 }
 
 /// Returns the times of the events that match a predicate.
-fn times(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Timestamp> {
+pub(crate) fn times(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Timestamp> {
     outcome.trace.iter().filter(|(_, fact)| is_it(fact)).map(|(at, _)| *at).collect()
 }
 
@@ -64,6 +64,6 @@ fn members(names: &[&str], backend: &str, settings: &str) -> String {
     format!("seed 5\nset backend={backend}\n{fixed}{settings}0 boot {boots}\n")
 }
 
-fn three(backend: &str, settings: &str) -> String {
+pub(crate) fn three(backend: &str, settings: &str) -> String {
     members(&["m0", "m1", "m2"], backend, settings)
 }

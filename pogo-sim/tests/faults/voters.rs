@@ -1,11 +1,10 @@
 //! A voter that loses its disk, is cloned, keeps crashing or has a wrong clock (R42).
 
-use std::{env, fmt::Write as _, num::NonZeroU32};
+use std::{env, fmt::Write as _};
 
-use pogo_core::spec::Exclusivity;
 use pogo_sim::{
-    plan::{BackendKind, Op},
-    scenario::cluster::{self, Shape},
+    plan::{BackendKind, Op, Profile},
+    scenario::cluster::profiles,
 };
 
 use super::*;
@@ -96,10 +95,8 @@ fn random_plans_clone_a_disk_but_lose_no_checkpoint() {
 fn run_random_plans(fault: &str, is_fault: fn(&Op) -> bool) {
     let mut failures = 0;
     for seed in pogo_test_support::seeds_or(0..6) {
-        let (nodes, size) = if seed % 4 == 3 { (5, 3) } else { (3, 2) };
-        let mode = Exclusivity::Quorum { size: NonZeroU32::new(size).unwrap() };
-        let shape = Shape { nodes, children: 4, mode, backend: BackendKind::Gossip, seconds: 30 };
-        let mut plans = (seed * 100..).map(|it| cluster::plan(shape, it));
+        let mut plans =
+            (seed * 100..).map(|it| profiles::plan(Profile::Core, BackendKind::Gossip, it));
         let plan = plans.find(|it| it.ops.iter().any(|(_, op)| is_fault(op))).unwrap();
         if let Some(violation) = run_plan(&plan).violation {
             let file = env::temp_dir().join(format!("{fault}-{seed}.plan"));

@@ -1,6 +1,6 @@
-//! Mutation testing: each injected bug must violate an invariant within its seed budget.
+//! Mutation testing: each injected bug must fail a check within its seed budget.
 //!
-//! A surviving mutant reveals a weak invariant. Run with
+//! A surviving mutant reveals a weak check. Run with
 //! `RUSTFLAGS="--cfg pogo_mutants" cargo test -p pogo-sim --target-dir target/mutants --test main
 //! mutants -- --nocapture`; the resulting table is in `MUTANTS.md`.
 
@@ -22,13 +22,13 @@ use std::{
 
 use pogo_core::mutant::plant;
 use pogo_sim::{
-    plan::Plan,
     runner::run_seed,
     scenario::{self, cluster},
-    world::{Outcome, run_plan},
+    world::run_plan,
 };
 
 use self::table::{MUTANTS, Mutant, Over};
+use crate::exact::saved_plan;
 
 /// The invariant that detected a mutant, and the number of seeds needed.
 #[derive(Debug)]
@@ -37,26 +37,25 @@ struct Found {
     seeds: u64,
 }
 
-fn run(over: Over, seed: u64) -> Outcome {
-    match over {
+/// Returns the check that a run violates.
+fn run(over: Over, seed: u64) -> Option<&'static str> {
+    let outcome = match over {
         Over::Scenario(name, backend) => run_seed(scenario::find(name).unwrap(), backend, seed),
         Over::Cluster(shape) => run_plan(&cluster::plan(shape, seed)),
         Over::Profile(profile, backend) => {
             run_plan(&cluster::profiles::plan(profile, backend, seed))
         }
-        Over::Plan(text) => {
-            let plan: Plan = format!("seed {seed}\n{text}").parse().unwrap();
-            run_plan(&plan)
-        }
-    }
+        Over::Plan(text) => run_plan(&format!("seed {seed}\n{text}").parse().unwrap()),
+        Over::Saved(name) => run_plan(&saved_plan(name).parse().unwrap()),
+        Over::Test(test) => return panic::catch_unwind(test).err().map(|_| "exact result"),
+    };
+
+    outcome.violation.map(|(_, violation)| violation.law)
 }
 
-/// Returns the invariant that a run violates. A panic counts as a failed consistency check.
+/// Like [`run`], but a panic counts as a failed consistency check.
 fn violated_invariant(over: Over, seed: u64) -> Option<&'static str> {
-    match panic::catch_unwind(|| run(over, seed)) {
-        Ok(outcome) => outcome.violation.map(|(_, violation)| violation.law),
-        Err(_) => Some("S12 local consistency"),
-    }
+    panic::catch_unwind(|| run(over, seed)).unwrap_or(Some("S12 local consistency"))
 }
 
 /// Searches for a seed that fails with the mutant and passes without it.

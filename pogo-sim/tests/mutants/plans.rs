@@ -27,17 +27,6 @@ set backend=store
 30000 heal
 ";
 
-/// A member drains just after another one has crashed. No child moves later, so every handover is close to the fault.
-pub(super) const DRAIN_AFTER_CRASH: &str = "\
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7 start=20ms stop=5ms
-10000 crash m2 noticed
-10500 drain m1 5000ms
-11500 boot m2
-";
-
 /// The member that runs a temporary child crashes.
 pub(super) const TEMPORARY_CRASH: &str = "\
 0 boot m0
@@ -53,16 +42,6 @@ pub(super) const TEMPORARY_CRASH: &str = "\
 30000 heal
 ";
 
-/// A member that has children in quarantine drains.
-pub(super) const QUARANTINED_MOVE: &str = "\
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7 start=20ms then=fail:10ms stop=5ms
-25000 drain m0 20000ms
-60000 heal
-";
-
 /// A new member is paused just as children are released to it. A third member takes them over, then
 /// crashes after the new member has been cordoned.
 pub(super) const RELEASE_NOT_TAKEN: &str = "\
@@ -75,23 +54,6 @@ set handover-timeout=1000ms
 14000 cordon m0 m1
 16000 crash m2 noticed
 30000 heal
-";
-
-/// All members are evicted at once and rejoin one by one.
-pub(super) const ALL_EVICTED: &str = "\
-set latency=300ms
-0 boot m0
-0 boot m1
-0 boot m2
-0 boot m3
-0 boot m4
-6000 start m0 c0,c1,c2,c3,c4,c5,c6,c7,c8,c9 start=20ms stop=5ms
-20000 evict m0
-20000 evict m1
-20000 evict m2
-20000 evict m3
-20000 evict m4
-50000 heal
 ";
 
 /// Locks are deleted while every member misses watch events.
@@ -124,16 +86,6 @@ set detection=3000ms
 8500 boot m1
 13000 store gap m0
 20000 heal
-";
-
-/// A member drains children that use start-first handover.
-pub(super) const START_FIRST_DRAIN: &str = "\
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2,c3,c4,c5 start=20ms stop=5ms handover=start-first
-8000 drain m0 20000ms
-40000 heal
 ";
 
 /// A voter returns with an empty disk, and reaches only a voter that has missed checkpoints.

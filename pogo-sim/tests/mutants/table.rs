@@ -9,6 +9,7 @@ use pogo_sim::{
 };
 
 use super::plans;
+use crate::exact::{drains, duplicates, restarts, starts, states};
 
 /// A deliberately injected bug.
 #[derive(Debug)]
@@ -31,6 +32,10 @@ pub(super) enum Over {
     Profile(Profile, BackendKind),
     /// The text of a fixed plan, without a seed.
     Plan(&'static str),
+    /// The name of a plan in `corpus/`.
+    Saved(&'static str),
+    /// A test of the module `exact`.
+    Test(fn()),
 }
 
 impl fmt::Display for Over {
@@ -40,6 +45,8 @@ impl fmt::Display for Over {
             Self::Cluster(shape) => write!(f, "cluster, {}, {}", shape.mode, shape.backend),
             Self::Profile(profile, backend) => write!(f, "profile {profile}, {backend}"),
             Self::Plan(_) => f.write_str("dedicated plan"),
+            Self::Saved(_) => f.write_str("saved plan"),
+            Self::Test(_) => f.write_str("fixed plan"),
         }
     }
 }
@@ -60,6 +67,7 @@ const fn cluster(mode: Exclusivity, backend: BackendKind) -> Over {
     Over::Cluster(Shape { nodes: 5, children: 20, mode, backend, seconds: 60 })
 }
 
+const DEPLOYS: Over = Over::Profile(Profile::Available, BackendKind::Hub);
 const STRICT: Over = cluster(Exclusivity::Strict, BackendKind::Store);
 const QUORUM: Over = cluster(
     Exclusivity::Quorum { size: std::num::NonZeroU32::MIN.saturating_add(2) },
@@ -98,20 +106,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "report retracted before the stop ended",
         "a stopping child appears to have no holder (F, W)",
-        hub("swarm"),
-        20,
+        DEPLOYS,
+        200,
     ),
     of(
         "survivor by one's own view",
         "members disagree on which duplicate survives (R8)",
-        gossip("swarm"),
-        200,
+        Over::Test(duplicates::survivors_do_not_depend_on_the_owners_in_a_view),
+        1,
     ),
     of(
         "gives way to what only starts",
         "a running instance yields to one that is not ready (R8)",
-        hub("swarm"),
-        200,
+        Over::Test(duplicates::running_instance_does_not_yield_to_one_that_starts),
+        1,
     ),
     of("fence margin zero", "there is no safety margin before lease expiry (R16)", STRICT, 100),
     of(
@@ -144,8 +152,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "additions settle at once",
         "a new member starts children before it knows what is running (R6)",
-        hub("swarm"),
-        2_000,
+        DEPLOYS,
+        200,
     ),
     of(
         "start before its report is told",
@@ -187,8 +195,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "clock does not learn",
         "a new version may be lower than one already seen (R2)",
-        hub("swarm"),
-        50,
+        Over::Profile(Profile::Core, BackendKind::Store),
+        200,
     ),
     of(
         "lost record is not restored",
@@ -196,34 +204,49 @@ pub(super) const MUTANTS: &[Mutant] = &[
         store("store-faults"),
         50,
     ),
-    of("handed-over state is not read", "a successor starts without state (R9)", hub("join"), 5),
+    of("handed-over state is not read", "a successor starts without state (R9)", DEPLOYS, 200),
     of(
         "handover is dropped while a member is down",
         "a holder discards its final state if an unrelated member has failed (R9)",
-        Over::Plan(plans::DRAIN_AFTER_CRASH),
-        3,
+        Over::Test(states::drain_just_after_a_crash_hands_every_state_over),
+        1,
     ),
     of(
         "used state is kept",
         "state is offered again after its instance became ready (R9)",
-        hub("swarm"),
-        50,
+        Over::Test(states::handed_over_state_is_not_inherited_again_after_a_failure),
+        1,
     ),
-    of("back-off starts over", "the restart delay does not grow (R11)", hub("swarm"), 50),
-    of("nothing is quarantined", "a failing child restarts forever (R11)", hub("swarm"), 50),
-    of("hanging start is left alone", "a hung start never times out (R10)", hub("swarm"), 50),
+    of(
+        "back-off starts over",
+        "the restart delay does not grow (R11)",
+        Over::Test(restarts::backoff_doubles_up_to_its_limit),
+        1,
+    ),
+    of(
+        "nothing is quarantined",
+        "a failing child restarts forever (R11)",
+        Over::Test(restarts::sixth_failure_begins_a_quarantine),
+        1,
+    ),
+    of(
+        "hanging start is left alone",
+        "a hung start never times out (R10)",
+        Over::Test(restarts::hanging_start_is_stopped_at_its_timeout),
+        1,
+    ),
     of("leaver takes children", "a leaving member starts children (R23)", hub("swarm"), 500),
     of(
         "leaves before its children",
         "a drain finishes before its children have stopped (R23)",
-        hub("leave"),
-        20,
+        DEPLOYS,
+        200,
     ),
     of(
         "drain hides what moved",
         "a drain's result omits the moved children (R23)",
-        hub("leave"),
-        20,
+        Over::Test(drains::result_lists_each_child_as_moved),
+        1,
     ),
     of(
         "want is never taken back",
@@ -256,7 +279,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         store("store-faults"),
         50,
     ),
-    of("looks again and again", "periodic reconciliation runs too often (S10)", hub("join"), 5),
+    of(
+        "looks again and again",
+        "periodic reconciliation runs too often",
+        Over::Test(starts::settled_cluster_handles_few_inputs_however_many_children_it_has),
+        1,
+    ),
     of(
         "write accepted in one's own hands",
         "a change is acknowledged before it is replicated (R3)",
@@ -272,14 +300,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "nobody contradicts",
         "a suspected member does not refute the suspicion (gossip)",
-        gossip("swarm"),
+        gossip("netsplit"),
         20,
     ),
     of(
         "suspicion is death",
         "one lost probe marks a member as failed (gossip)",
-        gossip("swarm"),
-        50,
+        gossip("netsplit"),
+        20,
     ),
     of(
         "comparison finds all equal",
@@ -296,14 +324,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "state of the superseded is dropped",
         "the survivor never receives a duplicate's state (R9)",
-        hub("netsplit"),
-        20,
+        Over::Test(duplicates::survivor_receives_the_state_of_its_duplicate),
+        1,
     ),
     of(
         "release forgets failures",
         "a move ends a child's quarantine (R11)",
-        Over::Plan(plans::QUARANTINED_MOVE),
-        5,
+        Over::Test(restarts::quarantine_survives_a_drain),
+        1,
     ),
     of(
         "release never runs out",
@@ -314,8 +342,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "mass loss is not waited for",
         "the first member to rejoin after an outage starts all children (R22)",
-        Over::Plan(plans::ALL_EVICTED),
-        10,
+        Over::Test(starts::first_member_to_rejoin_after_an_outage_takes_nothing_over),
+        1,
     ),
     of(
         "claims are not doubted after a gap",
@@ -332,8 +360,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "drained holder ranks as before",
         "a successor yields to the draining instance that it replaces (R8)",
-        Over::Plan(plans::START_FIRST_DRAIN),
-        20,
+        Over::Test(drains::start_first_child_starts_once_more_and_is_never_down),
+        1,
     ),
     of(
         "who was away is believed",
@@ -344,8 +372,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "starts have no limit",
         "a member starts more children at once than `max_starts` allows (R52)",
-        STRICT,
-        30,
+        Over::Test(starts::member_starts_only_as_many_children_at_once_as_its_limit),
+        1,
     ),
     of(
         "marker names no checkpoint",
@@ -358,5 +386,63 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "two changes on the other side of a partition undo a pause (R32)",
         Over::Profile(Profile::Available, BackendKind::Gossip),
         2_000,
+    ),
+    of(
+        "response is never overtaken",
+        "a response brings a collected record back (R19)",
+        Over::Saved("hub-read-overtaken-by-collection"),
+        1,
+    ),
+    of(
+        "moves get no turn",
+        "hanging children block every move to a member with one place for starts (R52)",
+        Over::Saved("hanging-starts-block-move"),
+        1,
+    ),
+    of(
+        "any start ends the turn of a move",
+        "the restarts of a failing child use up the turn of a move (R52)",
+        Over::Saved("failing-child-takes-the-turn-of-a-move"),
+        1,
+    ),
+    of(
+        "cordoned member offers what it rejects",
+        "the members plan a move that never happens (R21, R23)",
+        Over::Saved("cordoned-member-offers-rejected-child"),
+        1,
+    ),
+    of(
+        "feed is trusted after a loss",
+        "an orphan starts before a slow feed has delivered its state (R9, R15)",
+        Over::Test(states::member_with_a_slow_feed_inherits_what_was_stored_after_a_wipe),
+        1,
+    ),
+    of(
+        "recipient has no state",
+        "a child starts empty after its forwarding has expired (R9, R21)",
+        Over::Test(states::start_after_an_expired_forwarding_inherits_the_state_of_the_recipient),
+        1,
+    ),
+    of(
+        "first checkpoints tie",
+        "an unacknowledged first checkpoint wins against that of the successor (R9)",
+        Over::Test(
+            states::acknowledged_first_checkpoint_wins_against_that_of_an_isolated_predecessor,
+        ),
+        1,
+    ),
+    of(
+        "unconfirmed claim frees the group",
+        "a drain stops the last ready child of a group (R30)",
+        Over::Test(drains::last_ready_child_of_a_group_does_not_move_while_a_claim_is_unconfirmed),
+        1,
+    ),
+    of(
+        "return begins a new series",
+        "a child that returns to its member begins its time towards quarantine again (R11)",
+        Over::Test(
+            restarts::child_that_returns_without_a_run_continues_its_time_towards_quarantine,
+        ),
+        1,
     ),
 ];

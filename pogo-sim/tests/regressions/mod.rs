@@ -75,7 +75,7 @@ fn store_sole_cordoned_member_starts_nothing() {
     assert_eq!(starts_of(SOLE_CORDONED_MEMBER), 0);
 }
 
-/// S7 would allow the second start, because the holder's feed lags.
+/// The holder's feed lags, but the child does not start twice.
 #[test]
 fn holder_waits_for_a_cordoned_recipient_that_has_taken_the_child() {
     assert_eq!(starts_of("holder-waits-for-cordoned-recipient.plan"), 6);
@@ -123,14 +123,14 @@ fn temporary_child_is_not_retried_after_start_timeout() {
     assert_eq!(outcome.trace.iter().filter(|(_, fact)| is_start(fact)).count(), 1);
 }
 
-/// A clock jump expired a release, and the owner duplicated the forwarded child at once (S7).
+/// A clock jump expired a release, and the owner duplicated the forwarded child at once.
 #[test]
 fn store_clock_jump_expires_forwarding() {
     // Three planned children and the two that L7 requests start once each.
     assert_eq!(starts_of("store-clock-jump-expires-forwarding.plan"), 5);
 }
 
-/// S22 makes no demands on a child that has been stopped.
+/// P2 makes no demands on a child that has been stopped.
 #[test]
 fn member_that_missed_a_collection_inherits_the_new_state() {
     let outcome = run(&corpus().join("store-member-misses-collection-of-state.plan"));

@@ -273,12 +273,6 @@ impl<'a> Inspect<'a> {
         Some((desired.stamp(), desired.spec().is_some()))
     }
 
-    /// Returns when this member decided to run its instance of the child. The run may begin much
-    /// later, because it waits for its report, claim and state.
-    pub fn taken(&self, id: &ChildId) -> Option<Timestamp> {
-        Some(self.0.children.get(id)?.local()?.taken())
-    }
-
     /// Returns a child's spec even if it has completed, or `None` if it is unknown or terminated.
     pub fn spec(&self, id: &ChildId) -> Option<&'a ChildSpec> {
         let desired = self.0.children.get(id)?.desired()?;

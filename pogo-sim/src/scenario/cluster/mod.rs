@@ -2,7 +2,7 @@
 //!
 //! Each kind of fault is enabled with probability 1/2 (swarm testing), because faults can mask each
 //! other. Settings cover their valid range, including extremes, and are printed with the plan. Some plans have
-//! no faults at all, because S25 holds only until the first one.
+//! no faults at all, because P7 holds only without them.
 
 #[cfg(feature = "kit")]
 pub(crate) mod application;

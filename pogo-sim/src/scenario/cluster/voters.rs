@@ -83,7 +83,7 @@ pub(super) fn lose_disk(cluster: &mut Cluster) {
 }
 
 /// Starts a further member from an image of a voter. At first it reaches only a minority, which is outdated too.
-fn clone_disk(cluster: &mut Cluster) {
+pub(super) fn clone_disk(cluster: &mut Cluster) {
     let mut current = cluster.hosts.clone();
     let outdated = cluster.builder.take(&mut current, (cluster.hosts.len() - 1) / 2);
     let Some(original) = cluster.builder.pick(&current) else { return };

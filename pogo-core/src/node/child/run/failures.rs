@@ -70,7 +70,9 @@ impl Failures {
 
         let counted = self.counted(policy);
         // A child that returns without having failed elsewhere continues its series here.
-        let own_series = counted.since.filter(|_| counted.restarts == report.restarts);
+        let is_unchanged = counted.restarts == report.restarts;
+        let own_series =
+            counted.since.filter(|_| is_unchanged && !is_mutated("return begins a new series"));
 
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();

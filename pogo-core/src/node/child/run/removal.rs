@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{FailureHistory, Phase, pass_on};
 use crate::{
     id::BootId,
+    mutant::is_mutated,
     node::{
         child::{Child, ChildView, DrainNote, Effect, Local, StartHold, state},
         wire::Suspension,
@@ -67,7 +68,9 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
             view.push(Effect::Drain(DrainNote::NotTakenOver { was_healthy }));
 
             // The recipient may have run the child, and the feed may not have delivered its state yet.
-            view.child.stored_mut().holder_vanished();
+            if !is_mutated("recipient has no state") {
+                view.child.stored_mut().holder_vanished();
+            }
             "released, but no member took over"
         }
         DropReason::Superseded => "dropped: another instance survives",

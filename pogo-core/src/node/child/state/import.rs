@@ -60,7 +60,8 @@ impl Child {
     ) -> bool {
         let was_paused = self.activation().toggled_at.is_some();
         let has_lost_data = member.session.recovers_until > Timestamp::ZERO;
-        let may_have_other_owner = has_lost_data || !member.members.have_agreed();
+        let may_have_other_owner = (has_lost_data && !is_mutated("feed is trusted after a loss"))
+            || !member.members.have_agreed();
         let may_have_writer = is_orphan && (self.has_run() || was_paused || may_have_other_owner);
 
         self.may_have_state(member.session)

@@ -3,6 +3,7 @@
 use super::gate::VoluntaryStop;
 use crate::{
     id::BootId,
+    mutant::is_mutated,
     node::{
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
@@ -114,8 +115,11 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
 
 /// Returns whether the child is unlikely to become ready soon, and so no longer delays its group.
 fn is_broken(report: &Report) -> bool {
-    let ends_by_itself =
-        |reason: &str| reason == AWAITS_TURN || reason.starts_with(UNCONFIRMED_CLAIM);
+    let ends_by_itself = |reason: &str| {
+        reason == AWAITS_TURN
+            || (reason.starts_with(UNCONFIRMED_CLAIM)
+                && !is_mutated("unconfirmed claim frees the group"))
+    };
     let is_blocked = report.phase == ReportPhase::Starting
         && report.failure().is_some_and(|reason| !ends_by_itself(reason));
     // A failure that is specific to its member is not counted in the report (R11).

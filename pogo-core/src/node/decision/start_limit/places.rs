@@ -5,7 +5,7 @@ use std::{
     num::NonZeroU32,
 };
 
-use crate::id::ChildId;
+use crate::{id::ChildId, mutant::is_mutated};
 
 /// How far a child has come on its way to a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +88,11 @@ impl Places {
         if has_had_turn && self.requested.take_if(|requested| requested == id).is_some() {
             self.has_retried = false;
         }
+        if position == Some(Position::first(Stage::Starting))
+            && is_mutated("any start ends the turn of a move")
+        {
+            self.has_retried = false;
+        }
         self.has_retried |= position == Some(Position::retry(Stage::Starting));
 
         if let Some(position) = position {
@@ -130,7 +135,7 @@ impl Places {
         let moves = self.length(Position::first(Stage::HeldBack))
             + self.length(Position::first(Stage::Expected));
 
-        self.limit == 1 && self.has_retried && moves > 0
+        self.limit == 1 && self.has_retried && moves > 0 && !is_mutated("moves get no turn")
     }
 
     /// Returns whether a child that is requested now will find a place. It goes ahead of the retries that have none.

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId},
+    mutant::is_mutated,
     node::{
         child::{Child, Local, Phase},
         register::Desired,
@@ -194,7 +195,7 @@ impl Balance<'_> {
             || child.local().is_some_and(|local| matches!(local.phase(), Phase::Stuck { .. }));
         // Unless it is cordoned, a holder that rejects the child is about to give it up. Its group must not follow it there.
         let is_kept = location.is_some_and(|member| {
-            self.cluster.members.keeps(member)
+            (self.cluster.members.keeps(member) && !is_given_up(child, member))
                 || (!planner.can_receive(member, child) && !child.is_rejected_by(member))
         });
         Entry {
@@ -226,7 +227,7 @@ impl Balance<'_> {
         let Cluster { me, children, members, .. } = self.cluster;
         let planner = self.planner;
         let child = children.get(id)?;
-        let is_kept = members.keeps(me);
+        let is_kept = members.keeps(me) && !is_given_up(child, me);
         if child.local_offer().is_some_and(|it| is_kept || !planner.can_receive(it.to, child)) {
             return Some(OfferChange::Withdraw);
         }
@@ -245,4 +246,9 @@ impl Balance<'_> {
             && (spec.resolved_exclusivity(), &spec.placement)
                 == (local.spec().resolved_exclusivity(), &local.spec().placement)
     }
+}
+
+/// Returns whether a cordoned `member` gives up `child`. Only a mutant does.
+fn is_given_up(child: &Child, member: BootId) -> bool {
+    is_mutated("cordoned member offers what it rejects") && child.is_rejected_by(member)
 }

@@ -48,7 +48,7 @@ use crate::{
     id::{ChildId, MemberName},
     membership::Role,
     node::{
-        Inspect, Node,
+        Node,
         child::Child,
         cluster::Member,
         timers::Timer,
@@ -202,19 +202,6 @@ fn advance_trial(node: &mut Node) {
         node.rollout.dependency_failed_at = None;
     }
     node.rollout.trial.observe(node.now.mono, observation);
-}
-
-impl Inspect<'_> {
-    /// Returns whether this member is confirming a verdict or retrying its rejections, or may retry them until `time`, which is
-    /// at most 10 s ahead.
-    pub fn retries_by(self, time: Timestamp) -> bool {
-        let node = self.node();
-        let is_unscheduled = || relocation::candidates(node).next().is_some();
-
-        node.rollout.retries.due_at().map_or_else(is_unscheduled, |at| at <= time)
-            || node.rollout.pending_change.is_some()
-            || only_child::deadline(node).is_some_and(|at| at <= time)
-    }
 }
 
 fn review_interval(node: &Node) -> Duration {

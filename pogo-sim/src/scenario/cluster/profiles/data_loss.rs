@@ -32,15 +32,15 @@ impl Cluster {
         let recorded_at = lost_at + millis(after) + 2;
 
         let mut witnesses = self.hosts.clone();
-        let count = self.builder.pick(&[0, 1, 2, 2, 2]).unwrap_or_default();
+        let count = self.builder.pick(&[0, 1, 2, 2, 2, 2]).unwrap_or_default();
         for (turn, member) in self.builder.take(&mut witnesses, count).into_iter().enumerate() {
-            let is_early = turn == 0 && self.builder.chance(750);
+            let is_early = turn == 0 && self.builder.chance(900);
             self.builder.now = if is_early { from } else { last_fault };
             let returns_at = recorded_at + self.builder.below(AFTERMATH_MILLIS);
             self.remove_until(member, returns_at);
         }
 
-        let is_restored = self.builder.chance(500);
+        let is_restored = self.builder.chance(400);
         if is_restored {
             self.builder.now = self.builder.below(lost_at);
             self.builder.op(Op::Store(StoreOp::BackUp));
@@ -50,8 +50,8 @@ impl Cluster {
 
         // From now on, only the store may know of the loss.
         for witness in witnesses {
-            self.builder.now = recorded_at + self.builder.below(AFTERMATH_MILLIS / 3);
-            if self.builder.chance(600) {
+            self.builder.now = recorded_at + self.builder.below(AFTERMATH_MILLIS / 10);
+            if self.builder.chance(800) {
                 self.crash(&witness);
                 self.reboot(witness);
             }

@@ -9,6 +9,7 @@ use pogo_core::spec::Exclusivity;
 
 use super::{
     Cluster, PlanBuilder, Shape, children, faults, infrastructure_faults, members, options, store,
+    voters,
 };
 use crate::{
     keyed_random::Draws,
@@ -33,6 +34,8 @@ pub fn plan(profile: Profile, backend: BackendKind, seed: u64) -> Plan {
     cluster.builder.now = from;
     if profile == Profile::DataLoss {
         cluster.lose_data();
+    } else if has_faults {
+        cluster.add_replacements(from);
     }
     if has_faults {
         cluster.add_covered_faults();
@@ -153,6 +156,12 @@ impl Cluster {
             }
         }
 
+        if self.builder.plan.options.quorum.is_some() && self.builder.chance(200) {
+            let fault =
+                if self.builder.chance(750) { voters::lose_disk } else { voters::clone_disk };
+            self.spread(from, 1, fault);
+        }
+
         // The harness ends the faults that would last longer.
         let end = Duration::from_millis(from + self.shape.seconds * 1_500);
         let plan = &mut self.builder.plan;
@@ -195,7 +204,9 @@ mod tests {
             for plan in plans(profile) {
                 let given = Preconditions::of(&plan);
                 let is_satisfied = match profile {
-                    Profile::Core | Profile::Placement => given.is_exclusive,
+                    Profile::Core | Profile::Placement => {
+                        given.is_exclusive(&"c0".parse().unwrap())
+                    }
                     Profile::Available => given.keeps_data,
                     Profile::DataLoss => given.has_witness,
                 };

@@ -36,6 +36,22 @@ impl Cluster {
         }
     }
 
+    /// In some plans, lets the operator replace the state of one child once or twice.
+    pub(super) fn add_replacements(&mut self, from: u64) {
+        let Some(child) = self.any_child().filter(|_| self.builder.chance(200)) else { return };
+        self.builder.now = from + WARM_UP_MILLIS;
+
+        for longest in [self.shape.seconds * 800, 3_000]
+            .into_iter()
+            .take(1 + usize::from(self.builder.chance(400)))
+        {
+            self.builder.wait(0, longest);
+            let Some(via) = self.any_member() else { break };
+            self.builder.op(Op::SetState { via, child: child.clone() });
+        }
+        self.builder.now = from;
+    }
+
     /// Returns a child that keeps running. It may be slow to start, or fail to stop.
     fn healthy_behaviour(&mut self) -> ChildPlan {
         let mut plan = ChildPlan::default();

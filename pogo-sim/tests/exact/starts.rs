@@ -1,0 +1,48 @@
+//! When members start nothing, or only a few children (R22, R52).
+
+use super::*;
+
+#[test]
+pub(crate) fn member_starts_only_as_many_children_at_once_as_its_limit() {
+    let outcome =
+        run(&format!("set max-starts=2\n0 boot m0\n1000 start m0 {} start=200ms", ids(12)));
+    let mut most = 0;
+
+    replay(&outcome, |_, _, picture| {
+        let starting = picture.instances.values().flatten().filter(|it| it.ready.is_none());
+        most = starting.count().max(most);
+    });
+    assert_eq!(most, 2);
+}
+
+#[test]
+pub(crate) fn first_member_to_rejoin_after_an_outage_takes_nothing_over() {
+    let for_each_member = |operation: &str| {
+        (0..5).map(|member| format!("{operation} m{member}\n")).collect::<Vec<_>>().concat()
+    };
+    let plan = format!(
+        "set latency=300ms\n{}6000 start m0 {}\n{}50000 heal",
+        for_each_member("0 boot"),
+        ids(10),
+        for_each_member("20000 evict"),
+    );
+
+    for seed in 0..5 {
+        let outcome = run(&format!("seed {seed}\n{plan}"));
+        let takeover = starts(&outcome).find(|(time, _)| *time > at(20_000));
+        assert_eq!(takeover, None, "seed {seed}");
+    }
+}
+
+#[test]
+pub(crate) fn settled_cluster_handles_few_inputs_however_many_children_it_has() {
+    for children in [1, 100] {
+        let inputs = |quiet: u64| {
+            let plan = three("hub", &format!("set quiet={quiet}000ms\n"));
+            run(&format!("{plan}1000 start m0 {}", ids(children))).stats.inputs
+        };
+
+        let per_minute = inputs(70) - inputs(10);
+        assert!(per_minute <= 3 * 30, "{per_minute} inputs with {children} children");
+    }
+}
