@@ -137,7 +137,7 @@ fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
 
 /// Combines a pause or resume with a concurrent replacement or restart, so that both take effect (R32).
 fn combine_pause(known: &Desired, incoming: &Desired, retention: Duration) -> Option<Record> {
-    let new = incoming.activation()?;
+    let new = incoming.spec().map(|_| incoming.activation().unwrap_or_default())?;
     let version = incoming.version;
     let old = known.activation().unwrap_or_default();
 
@@ -151,7 +151,9 @@ fn combine_pause(known: &Desired, incoming: &Desired, retention: Duration) -> Op
     }
 
     let theirs = incoming.value()?;
-    let is_direct = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
+    // A record that replaces none comes from a member that did not know the child, and has created it again.
+    let is_direct =
+        theirs.over.is_some_and(|over| [version.hlc, over.hlc].contains(&known.version.hlc));
     let reverts_spec = reverts_spec && is_direct;
 
     // A child that was stopped and started again is another child. Its record names that stop, unless the retention has passed.

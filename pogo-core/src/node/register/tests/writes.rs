@@ -174,6 +174,19 @@ fn pause_does_not_apply_to_a_child_that_was_stopped_and_started_again() {
 }
 
 #[test]
+fn pause_applies_to_a_child_that_a_member_creates_again_within_the_retention() {
+    let child = written(Intent::Put(&spec(1), Put::Start), None, 100);
+    let paused = put(&spec(1), Put::Transition(Transition::Pause), &child);
+    let is_paused = |time| {
+        let created = written(Intent::Put(&spec(1), Put::Start), None, time);
+        repair(Some(&paused), &created, None).is_some()
+    };
+
+    assert!(is_paused(400));
+    assert!(!is_paused(60_300));
+}
+
+#[test]
 fn only_an_older_list_is_undone() {
     let ours = declared(2, 2, 100);
     let is_undone = |incoming: Desired| repair(Some(&ours), &incoming, None).is_some();
