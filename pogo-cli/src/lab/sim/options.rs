@@ -10,7 +10,7 @@ use pogo_sim::{
     runner,
 };
 
-/// Simulates clusters in virtual time with injected faults, and checks promises and invariants
+/// Simulates clusters in virtual time with injected faults, and checks invariants and promises
 ///
 /// Each seed generates a plan: a schedule of client requests and faults. The plan runs against the
 /// real supervisor logic on one thread. All faults are then removed, and the cluster must converge
