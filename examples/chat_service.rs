@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 /// How long a room lasts without a message.
-const ROOM_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const ROOM_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// A chat room. Its first message creates it, and it deletes itself when its alarm is due.
 #[derive(Clone, Default, Serialize, Deserialize)]

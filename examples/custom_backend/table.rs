@@ -122,7 +122,7 @@ impl Transaction {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(unavailable)
+    postcard::to_vec(value).map_err(unavailable)
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {

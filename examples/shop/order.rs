@@ -6,7 +6,7 @@ use pogo::entity::{Context, EffectContext, EffectId};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgPool, query};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 enum Stage {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo::entity::{Context, Delivery};
 use serde::{Deserialize, Serialize};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 /// A wallet refuses a transfer that would take it above this balance.
 const LIMIT: u64 = 1_000_000;
 

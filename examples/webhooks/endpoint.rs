@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use pogo::entity::{Context, EffectContext, EffectId};
 use serde::{Deserialize, Serialize};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Posts a body to a URL, with an idempotency key. A real service would share an HTTP client instead.
 pub(crate) type Post = fn(url: &str, key: EffectId, body: &str) -> io::Result<()>;

@@ -250,7 +250,7 @@ impl World {
     pub(crate) fn next_hlc(&self) -> u64 {
         let wall = self.clock.now().wall.as_millis();
         let next = |last: u64| Some(wall.max(last + 1));
-        let last = self.last_hlc.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let last = self.last_hlc.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         wall.max(last.unwrap_or_default() + 1)
     }
 

@@ -41,8 +41,7 @@ pub enum Refusal {
 /// Returns [`Refusal::Malformed`] if serialization fails. `out` is unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let start = out.len();
-    let encoded = postcard::to_io(value, &mut *out).map(drop);
-    encoded.map_err(|_error| {
+    postcard::to_extend(value, out).map_err(|_error| {
         out.truncate(start);
         Refusal::Malformed
     })
@@ -53,8 +52,5 @@ pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Refusal>
 /// # Errors
 /// Returns [`Refusal::Malformed`] if the input is invalid or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok(_) | Err(_) => Err(Refusal::Malformed),
-    }
+    postcard::from_bytes_exact(bytes).or(Err(Refusal::Malformed))
 }

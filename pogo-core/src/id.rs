@@ -149,27 +149,39 @@ macro_rules! text_id {
 
 text_id!(
     /// The unique name of a child in its scope.
-    ChildId, "child id", limits::ID_BYTES
+    ChildId,
+    "child id",
+    limits::ID_BYTES
 );
 text_id!(
     /// The name under which a child implementation is registered.
-    Kind, "kind", limits::KIND_BYTES
+    Kind,
+    "kind",
+    limits::KIND_BYTES
 );
 text_id!(
     /// The name of a member. It is stable across restarts and determines placement.
-    MemberName, "member name", limits::MEMBER_BYTES
+    MemberName,
+    "member name",
+    limits::MEMBER_BYTES
 );
 text_id!(
     /// The name of a cluster. It separates clusters that share a backend.
-    ClusterName, "cluster name", limits::CLUSTER_BYTES
+    ClusterName,
+    "cluster name",
+    limits::CLUSTER_BYTES
 );
 text_id!(
     /// An independent namespace of children in a cluster.
-    Scope, "scope", limits::SCOPE_BYTES
+    Scope,
+    "scope",
+    limits::SCOPE_BYTES
 );
 text_id!(
     /// The name of a declared set of children.
-    SetName, "set name", limits::SET_BYTES
+    SetName,
+    "set name",
+    limits::SET_BYTES
 );
 
 /// A random 128-bit id that identifies one start of a member's process.
@@ -409,7 +421,7 @@ mod tests {
     fn tokens_are_strings_in_json_and_numbers_on_the_wire() {
         let token = FencingToken::new(u64::MAX);
         assert_eq!(serde_json::to_string(&token).unwrap(), "\"18446744073709551615\"");
-        let wire = postcard::to_allocvec(&token).unwrap();
+        let wire = postcard::to_vec(&token).unwrap();
         assert_eq!(postcard::from_bytes::<FencingToken>(&wire).unwrap(), token);
     }
 
@@ -420,7 +432,7 @@ mod tests {
         assert_eq!(text, "\"00000000000000000123456789abcdef\"");
         assert_eq!(serde_json::from_str::<BootId>(&text).unwrap(), boot);
         assert!(serde_json::from_str::<BootId>("\"boot\"").is_err());
-        let wire = postcard::to_allocvec(&boot).unwrap();
+        let wire = postcard::to_vec(&boot).unwrap();
         assert_eq!(postcard::from_bytes::<BootId>(&wire).unwrap(), boot);
     }
 }

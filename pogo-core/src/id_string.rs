@@ -87,8 +87,8 @@ mod tests {
         ) {
             let texts = (Text::joined(&head, &one), Text::joined(&head, &other));
             assert_eq!(texts.0.cmp(&texts.1), one.cmp(&other));
-            let bytes = postcard::to_allocvec(&(head + &one)).unwrap();
-            assert_eq!(postcard::to_allocvec(&texts.0).unwrap(), bytes);
+            let bytes = postcard::to_vec(&(head + &one)).unwrap();
+            assert_eq!(postcard::to_vec(&texts.0).unwrap(), bytes);
             assert_eq!(postcard::from_bytes::<Text>(&bytes).unwrap(), texts.0);
         }
     }

@@ -28,9 +28,8 @@ pub(crate) enum RecordError {
 pub(crate) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
     let mut bytes = Vec::with_capacity(ENCODE_BUFFER_BYTES);
     bytes.push(PACKED_VERSION);
-    postcard::to_extend(value, bytes)
-        .map(|bytes| Bytes::copy_from_slice(&bytes))
-        .map_err(|e| RecordError::Bytes(e.to_string()))
+    postcard::to_extend(value, &mut bytes).map_err(|e| RecordError::Bytes(e.to_string()))?;
+    Ok(Bytes::copy_from_slice(&bytes))
 }
 
 /// Decodes a postcard record, ignoring trailing bytes added by newer releases.

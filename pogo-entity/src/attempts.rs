@@ -29,7 +29,7 @@ use crate::{
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits how long an entity stores the ticket of a call without a real timeout.
-const LONGEST_TICKET: Duration = Duration::from_secs(24 * 60 * 60);
+const LONGEST_TICKET: Duration = Duration::from_hours(24);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// The most time that a call gives up, so that its timeout does not interrupt an attempt.

@@ -19,9 +19,9 @@ use crate::{
     time::Time,
 };
 
-pub(crate) const DEFAULT_LIFETIME: Duration = Duration::from_secs(10 * 60);
+pub(crate) const DEFAULT_LIFETIME: Duration = Duration::from_mins(10);
 /// How long an extended key lasts after its latest use.
-const EXTENDED_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+const EXTENDED_LIFETIME: Duration = Duration::from_hours(24);
 /// The size of all keys above which none is extended. Every write stores all keys.
 const EXTENDED_BYTES: usize = 16 * 1024;
 /// An upper bound on the bytes that a stored key has besides its reply.

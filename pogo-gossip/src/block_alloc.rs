@@ -184,7 +184,7 @@ mod tests {
 
     fn received(count: usize, len: usize) -> (Vec<(ScopedKey, Record)>, Delta) {
         let sent = messages(&vec![Some(vec![7; len]); count]);
-        let received: [Message; 2] = codec::decode(&postcard::to_allocvec(&sent).unwrap()).unwrap();
+        let received: [Message; 2] = codec::decode(&postcard::to_vec(&sent).unwrap()).unwrap();
         let [Message::Put { records, .. }, Message::Owned(delta)] = received else { panic!() };
         (records, delta)
     }
@@ -201,7 +201,7 @@ mod tests {
             cut: usize,
         ) {
             for message in messages(&values) {
-                let bytes = postcard::to_allocvec(&message).unwrap();
+                let bytes = postcard::to_vec(&message).unwrap();
                 assert_eq!(codec::decode(&bytes).as_ref(), Ok(&message));
                 assert_eq!(codec::decode::<Message>(&bytes[..cut % bytes.len()]), Err(codec::Refusal::Malformed));
                 let json = serde_json::to_string(&message).unwrap();

@@ -42,7 +42,7 @@ fn host(index: usize) -> HostName {
 
 /// Serializes and deserializes a value, as a real network would.
 fn round_trip<T: Serialize + DeserializeOwned>(sent: &T) -> T {
-    postcard::from_bytes(&postcard::to_allocvec(sent).unwrap()).unwrap()
+    postcard::from_bytes(&postcard::to_vec(sent).unwrap()).unwrap()
 }
 
 /// Engines connected by an in-memory network with zero latency.

@@ -50,9 +50,9 @@ fn built_in(app_status: &AppStatus) -> Option<String> {
         return None;
     }
     if let Ok(service) = app_status.decode::<ServiceStatus>() {
-        let latency = service.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
-        let since = service.since.map(|it| format!(" since {it}")).unwrap_or_default();
-        let error = service.last_error.map(|it| format!(": {it}")).unwrap_or_default();
+        let latency = service.latency_ms.map_or_default(|it| format!(", {it} ms"));
+        let since = service.since.map_or_default(|it| format!(" since {it}"));
+        let error = service.last_error.map_or_default(|it| format!(": {it}"));
         return Some(if service.up {
             format!("up{latency}")
         } else {
@@ -60,7 +60,7 @@ fn built_in(app_status: &AppStatus) -> Option<String> {
         });
     }
     if let Ok(ScheduleStatus { next: Some(next), last }) = app_status.decode::<ScheduleStatus>() {
-        let last = last.map(|it| format!(", last: {}", it.outcome)).unwrap_or_default();
+        let last = last.map_or_default(|it| format!(", last: {}", it.outcome));
         return Some(format!("next {next}{last}"));
     }
     None

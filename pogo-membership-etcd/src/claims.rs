@@ -70,7 +70,7 @@ impl Claims for EtcdClaims {
             self.shared.free(releases).await?;
 
             let fewer = |held: usize| Some(held.saturating_sub(keys.len()));
-            let _before = self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer);
+            let _before = self.held.try_update(Ordering::Relaxed, Ordering::Relaxed, fewer);
         }
         Ok(())
     }

@@ -242,6 +242,8 @@ pub(crate) fn misconfigured(reason: impl Into<String>) -> MembershipError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -249,7 +251,7 @@ mod tests {
         const UNKNOWN: i32 = 2;
         let error = Error::WatchError(String::new());
         let failure = Failure::of_status(UNKNOWN, "auth: permission denied", &error, None);
-        assert!(matches!(failure, Failure::Denied(_)), "{failure:?}");
+        assert_matches!(failure, Failure::Denied(_));
     }
 
     #[test]
@@ -260,9 +262,9 @@ mod tests {
             Failure::of_status(OUT_OF_RANGE, message, &error, None)
         };
         let compacted = of("etcdserver: mvcc: required revision has been compacted");
-        assert!(matches!(compacted, Failure::Compacted), "{compacted:?}");
+        assert_matches!(compacted, Failure::Compacted);
         let too_large =
             of("Error, decoded message length too large: found 9 bytes, the limit is 8");
-        assert!(matches!(too_large, Failure::Broken(_)), "{too_large:?}");
+        assert_matches!(too_large, Failure::Broken(_));
     }
 }

@@ -4,7 +4,7 @@
 //! it has been replaced, while its successor expires the lease (etcd issue 15247). A renewal
 //! therefore counts only after a linearizable read finds a leased key in the same Raft term.
 
-use std::{convert::Infallible, sync::atomic::Ordering};
+use std::sync::atomic::Ordering;
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
 use pogo_core::store::{fallback_delay, lock, renewal_interval};
@@ -112,7 +112,7 @@ pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Fail
 
 /// Renews the lease on a separate connection whenever the regular renewal is overdue, so that one
 /// lost response does not stop strict children.
-pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
+pub(crate) async fn renew_as_fallback(shared: &Shared) -> ! {
     let config = &shared.config;
     let mut from = 0_usize;
     loop {

@@ -3,7 +3,6 @@
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     sync::{Once, atomic::Ordering},
     time::Duration,
 };
@@ -23,7 +22,7 @@ use crate::{
 /// The longest interval between two rounds. It is one lease period otherwise.
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// How long the last incarnation of a departed member is kept (R13).
-const NAME_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+const NAME_RETENTION: Duration = Duration::from_hours(24);
 /// Names are checked every this many rounds. By then, the members that knew of lost data have reported it, and no longer
 /// need their keys unchanged.
 const NAME_ROUNDS: u32 = 8;
@@ -41,7 +40,7 @@ pub(crate) fn may_have_expired(last_contact: WallTime, now: WallTime) -> bool {
 }
 
 /// Runs the rounds of a session. A failed step is tried again in a later round.
-pub(crate) async fn run(shared: &Shared) -> Infallible {
+pub(crate) async fn run(shared: &Shared) -> ! {
     let mut measured = None;
     let mut history = History::default();
     let mut round = 0;
@@ -53,7 +52,7 @@ pub(crate) async fn run(shared: &Shared) -> Infallible {
             // Compaction frees space without a new revision, and so does an operator who has seen the warning.
             let is_filling = lock(&shared.storage).and_then(Storage::warning).is_some();
             if (measured != Some(revision) || is_filling) && measure(shared, &connection).await {
-                measured = Some(revision).filter(|_| !has_compacted);
+                measured = (!has_compacted).then_some(revision);
             }
 
             round = (round + 1) % NAME_ROUNDS;

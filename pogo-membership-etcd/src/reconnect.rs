@@ -41,8 +41,8 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = maintain(&shared, feed, connection, mark) => {}
-        never = maintenance::run(&shared) => match never {},
-        never = renew_as_fallback(&shared), if !pogo_core::mutant::is_mutated("no stand-in on etcd") => match never {},
+        never = maintenance::run(&shared) => never,
+        never = renew_as_fallback(&shared), if !pogo_core::mutant::is_mutated("no stand-in on etcd") => never,
     }
 }
 

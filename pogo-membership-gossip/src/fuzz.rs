@@ -233,10 +233,10 @@ mod tests {
         let to = PeerId::from_random(6);
         let of = PeerId::from_random(u128::MAX);
         for body in [Body::Ping { to, probe }, Body::Ack { of, probe }, Body::Nack { probe }] {
-            seeds.push(("datagram", postcard::to_allocvec(&packet(body)).unwrap()));
+            seeds.push(("datagram", postcard::to_vec(&packet(body)).unwrap()));
         }
         for message in messages() {
-            seeds.push(("frame", postcard::to_allocvec(&message).unwrap()));
+            seeds.push(("frame", postcard::to_vec(&message).unwrap()));
         }
         for security in contexts() {
             let whole = security.seal_datagram(&packet(Body::Gossip), &SALTS.0).unwrap();

@@ -125,7 +125,7 @@ mod tests {
         let one = identity();
         assert!(one.to_string().starts_with("12D3Koo"), "{one}");
         assert_eq!(one.to_string().parse(), Ok(one));
-        let bytes = postcard::to_allocvec(&one).unwrap();
+        let bytes = postcard::to_vec(&one).unwrap();
         assert_eq!((bytes.len(), postcard::from_bytes(&bytes)), (one.wire_bytes(), Ok(one)));
     }
 

@@ -1,6 +1,6 @@
 //! The background work that every member does for its scope.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use pogo_core::store::{
@@ -23,13 +23,13 @@ const MAX_VACUUM_LAG: i64 = 1_000_000;
 pub(crate) async fn run(store: &Store, connection: &Connection) -> StoreError {
     tokio::select! {
         Err(failure) = maintain(store, connection) => failure,
-        never = announce_changes(store, connection) => match never {},
-        never = rows::purge_periodically(connection) => match never {},
-        never = watch_vacuum(connection) => match never {},
+        never = announce_changes(store, connection) => never,
+        never = rows::purge_periodically(connection) => never,
+        never = watch_vacuum(connection) => never,
     }
 }
 
-async fn maintain(store: &Store, connection: &Connection) -> Result<Infallible, StoreError> {
+async fn maintain(store: &Store, connection: &Connection) -> Result<!, StoreError> {
     let interval = renewal_interval(store.config.ttl);
     loop {
         let began = Instant::now();
@@ -69,7 +69,7 @@ pub(crate) async fn maintain_once(
 }
 
 /// Sends one notification for all urgent entries since the previous one.
-async fn announce_changes(store: &Store, connection: &Connection) -> Infallible {
+async fn announce_changes(store: &Store, connection: &Connection) -> ! {
     loop {
         store.changed.notified().await;
         delay_notification(&connection.is_feed_busy).await;
@@ -81,7 +81,7 @@ async fn announce_changes(store: &Store, connection: &Connection) -> Infallible 
 }
 
 /// Logs a warning each time that an old snapshot begins to make the tables grow.
-async fn watch_vacuum(connection: &Connection) -> Infallible {
+async fn watch_vacuum(connection: &Connection) -> ! {
     let mut was_blocked = false;
     loop {
         // Some providers hide the statistics.

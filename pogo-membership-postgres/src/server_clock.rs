@@ -45,7 +45,7 @@ impl ServerClock {
 
         let predict = |reading: &Reading| reading.time_ms + millis(now - reading.received);
         Trust {
-            steady: self.readings.front().map(|oldest| now - oldest.received).unwrap_or_default(),
+            steady: self.readings.front().map_or_default(|oldest| now - oldest.received),
             time_ms: self.readings.iter().map(predict).min(),
         }
     }

@@ -4,7 +4,6 @@
 //! states among many small ones.
 
 use std::{
-    convert::Infallible,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -50,10 +49,7 @@ pub(crate) fn storage(shared: &Shared) -> Option<Storage> {
 }
 
 /// Measures the server's memory until the connection fails. Logs a warning each time that a limit comes near.
-pub(crate) async fn monitor(
-    shared: &Shared,
-    connection: &Connection,
-) -> Result<Infallible, Failure> {
+pub(crate) async fn monitor(shared: &Shared, connection: &Connection) -> Result<!, Failure> {
     let usage = &shared.store.usage;
     loop {
         let memory = measure_memory(connection).await?;

@@ -158,7 +158,7 @@ impl SessionRequests for Store {
 
     async fn append_segment(shared: &Shared, write: SegmentWrite) -> Result<(), MembershipError> {
         let kind = if write.is_repeat { "repeat" } else { "" };
-        let keep = write.keep_from.map(hex).unwrap_or_default();
+        let keep = write.keep_from.map_or_default(hex);
         let label = shared.store.next_label();
         let arguments = vec![kind.into(), keep, label, hex(write.number), write.value];
         change(shared, &PUBLISH, arguments, 0).await.map(drop)

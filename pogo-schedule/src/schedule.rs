@@ -18,7 +18,7 @@ use crate::{Run, RunRecord, ScheduleState, cron::CronSchedule, driver};
 
 const DEFAULT_BACKOFF: Duration = Duration::from_secs(10);
 /// The limit of the jitter, and of the delay between attempts.
-pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const LONGEST_DELAY: Duration = Duration::from_hours(24);
 
 /// The policy for runs that could not start within 10 s.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,10 +14,6 @@ use crate::{plan::ChildPlan, promise::UserEvent};
 
 /// An event observed during a simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "invariants and scenarios match on the fields of a start"
-)]
 pub enum Fact {
     /// The harness begins a phase of the run.
     Phase(&'static str),

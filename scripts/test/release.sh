@@ -12,7 +12,7 @@ use_toolchain() {
     # Cargo looks for subcommands in rustup's directory first, unless that directory is in the PATH.
     PATH+=:${CARGO_HOME:-$HOME/.cargo}/bin
     unset RUSTC RUSTUP_TOOLCHAIN
-    rustc --version | grep -F "rustc $1 "
+    rustc --version | grep -F "rustc $1."
 }
 
 stage_msrv() {
@@ -74,7 +74,7 @@ cross_clippy() {
 
 stage_platforms() {
     local status=0
-    use_toolchain "$CROSS_RUST" "$MACOS" "$WINDOWS"
+    use_toolchain "$MINIMUM_RUST" "$MACOS" "$WINDOWS"
     # On macOS, the stage `clippy` must pass, so the tests are included.
     cross_clippy "$MACOS" --all-targets || status=$?
     cross_clippy "$MACOS" --test '*' || status=$?

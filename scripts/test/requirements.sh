@@ -6,9 +6,7 @@ PROTOC_STAGES="build clippy doctest doc mutants msrv semver platforms"
 # The conda-forge packages that the stage `versions` tests. The pages in docs/backends list them too.
 CURRENT_SERVERS=(valkey-server=9.1.0 redis-server=8.8.0)
 CURRENT_POSTGRES=postgresql=18.6
-MINIMUM_RUST=$(sed -nE 's/^rust-version = "(.*)"$/\1.0/p' Cargo.toml)
-# The stage `platforms` uses a fixed toolchain, because a standard library works only with its own compiler.
-CROSS_RUST=1.96.0
+MINIMUM_RUST=$(sed -nE 's/^rust-version = "(.*)"$/\1/p' Cargo.toml)
 MACOS=aarch64-apple-darwin
 WINDOWS=x86_64-pc-windows-msvc
 
@@ -52,7 +50,7 @@ REQUIREMENTS=(
     "curl, openssl, Python and PostgreSQL|hash curl openssl python3 && postgres_works|install_package curl openssl python3 postgresql|kubernetes"
     "script(1)|command -v script|install_package bsdutils|containers"
     "Rust $MINIMUM_RUST|find_toolchain $MINIMUM_RUST|install_toolchain $MINIMUM_RUST|msrv"
-    "Rust for macOS and Windows|find_toolchain $CROSS_RUST $MACOS $WINDOWS|install_toolchain $CROSS_RUST $MACOS $WINDOWS|platforms"
+    "Rust for macOS and Windows|find_toolchain $MINIMUM_RUST $MACOS $WINDOWS|install_toolchain $MINIMUM_RUST $MACOS $WINDOWS|platforms"
     "patch|command -v patch|install_package patch|semver"
     "cargo-deny|conda_tool cargo-deny --version|install_conda_tool cargo-deny 0.19.0|deny"
     "actionlint|conda_tool actionlint --version|install_conda_tool actionlint 1.7.12|workflows"
@@ -183,7 +181,7 @@ install_conda_tool() {
 # Prints the directory of a toolchain that has Rust version $1, clippy, and the standard libraries for the targets $2...
 find_toolchain() {
     local directory triple
-    for directory in "$TARGET/tools/rust-$1" "${RUSTUP_HOME:-$HOME/.rustup}/toolchains/$1"-*; do
+    for directory in "$TARGET/tools/rust-$1" "${RUSTUP_HOME:-$HOME/.rustup}/toolchains/$1"[.-]*; do
         [[ -x $directory/bin/cargo-clippy ]] || continue
         for triple in "${@:2}"; do
             [[ -d $directory/lib/rustlib/$triple ]] || continue 2

@@ -4,7 +4,6 @@
 //!
 //! Arguments: backend URL, member name, child ID. Prints `runs with token TOKEN`,
 //! `acts at NANOSECONDS` (monotonic clock) and `is shut down`.
-#![cfg_attr(unix, expect(clippy::print_stdout, reason = "the test reads what it prints"))]
 
 #[cfg(unix)]
 mod program {

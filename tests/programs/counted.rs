@@ -2,8 +2,6 @@
 //!
 //! `counted CHILDREN [start] [failover] [join]` prints the number of backend requests.
 
-#![expect(clippy::print_stdout, reason = "the count is what it is for")]
-
 use std::{error::Error, time::Duration};
 
 use pogo_tests::cluster::{Cluster, spec};

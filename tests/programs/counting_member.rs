@@ -7,7 +7,6 @@
 //! in the directory. It then writes a report there and verifies the counters against all members'
 //! reports. It prints `takes part`, `has begun to call_counters` and `counted:` with the totals, or exits
 //! with an error.
-#![expect(clippy::print_stdout, reason = "the test reads what it prints")]
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,6 @@
 //! Transfers through the outbox neither create nor lose money.
 
 use std::{
-    convert::Infallible,
     future::pending,
     time::{Duration, SystemTime},
 };
@@ -21,7 +20,7 @@ use crate::{
     wallet::Wallet,
 };
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 fn transfers(seed: u64) -> FaultTest {
     let transfers = Entities::writing(|it, n| it.write(Account::transfer, 1 + n * 3));
@@ -67,7 +66,7 @@ impl Hesitant {
 
     /// Takes virtual time, so that faults can interrupt it.
     #[expect(clippy::unwrap_used, reason = "the future never completes")]
-    async fn mail((): &(), (): (), _: EffectId) -> Result<(), Infallible> {
+    async fn mail((): &(), (): (), _: EffectId) -> Result<(), !> {
         timeout(Duration::from_millis(300), pending::<()>()).await.unwrap_err();
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo::{CallError, prelude::*};
 use pogo_sim::kit::{Contents, Member, Model, Workload, WriteResult};
 
-const LIFETIME: Duration = Duration::from_secs(30 * 60);
+const LIFETIME: Duration = Duration::from_mins(30);
 
 pub(crate) struct Session;
 

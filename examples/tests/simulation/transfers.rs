@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::first_failure;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// How the receiver recognizes a repeated transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]

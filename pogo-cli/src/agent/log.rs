@@ -149,7 +149,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let payload = panic.payload();
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let place = panic.location().map_or_default(ToString::to_string);
     tracing::error!(target: TARGET, place, reason = text.unwrap_or_default(), "thread panicked");
 }
 

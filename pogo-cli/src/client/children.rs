@@ -97,7 +97,7 @@ pub(super) async fn lookup(client: &Client, id: &str) -> Result<Answered, Client
     };
 
     client.show(&child, |child| {
-        let app_status = child.app_status.as_ref().map(app_status::details).unwrap_or_default();
+        let app_status = child.app_status.as_ref().map_or_default(app_status::details);
         table(display::CHILD, &[display::child(child)]) + &app_status
     })?;
     Ok(Answered::Done)

@@ -61,7 +61,7 @@ pub(super) async fn stop(
     }
 
     each(names, async |name| {
-        let ids = resolved.get(name).map(Vec::as_slice).unwrap_or_default();
+        let ids = resolved.get(name).map_or_default(Vec::as_slice);
         halt(client, Action::Stop, ids, wait).await
     })
     .await

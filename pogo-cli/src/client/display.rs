@@ -102,7 +102,7 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
     [
         printable_name(child.id.as_str()),
         child.kind.to_string(),
-        child.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        child.member.as_ref().map_or_default(ToString::to_string),
         match (unhealthy(child), &child.app_status, waits_for) {
             (Some(reason), ..) => format!("{UNHEALTHY}: {reason}"),
             (None, Some(app_status), _) => {

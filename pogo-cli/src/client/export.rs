@@ -20,7 +20,7 @@ use super::{
 use crate::text::{exact_name, option_name, printable, printable_json, segment};
 
 /// How long the agent may send nothing. It is silent while it skips deleted entities.
-const TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const TIMEOUT: Duration = Duration::from_mins(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints the names and states of one kind of entity as JSON lines, without waking them

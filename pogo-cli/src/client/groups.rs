@@ -101,7 +101,7 @@ pub(super) async fn spec_notes(client: &Client, groups: MixedGroups) -> BTreeMap
         let total = variants.len();
         for (ids, number) in variants.into_iter().zip(1_usize..) {
             let age = ids.iter().find_map(|id| spec_ages.get(id));
-            let age = age.map(|age| format!(", {age}")).unwrap_or_default();
+            let age = age.map_or_default(|age| format!(", {age}"));
             notes.extend(ids.into_iter().map(|id| (id, format!("spec {number} of {total}{age}"))));
         }
     }

@@ -166,7 +166,7 @@ fn row(run: &RunRecord) -> [String; 5] {
         format_rfc3339_seconds(run.due).to_string(),
         run.outcome.to_string(),
         took(run).unwrap_or_default(),
-        run.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        run.member.as_ref().map_or_default(ToString::to_string),
         details.into_iter().flatten().collect::<Vec<_>>().join("; "),
     ]
 }
@@ -177,9 +177,9 @@ fn took(run: &RunRecord) -> Option<String> {
 
 /// Describes a run in one line, such as "failed on a after 2s: exit status: 1".
 fn summary(run: &RunRecord) -> String {
-    let member = run.member.as_ref().map(|member| format!(" on {member}")).unwrap_or_default();
-    let took = took(run).map(|time| format!(" after {time}")).unwrap_or_default();
-    let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let member = run.member.as_ref().map_or_default(|member| format!(" on {member}"));
+    let took = took(run).map_or_default(|time| format!(" after {time}"));
+    let reason = run.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
     printable(&format!("{}{member}{took}{reason}", run.outcome))
 }
 

@@ -112,8 +112,8 @@ fn handler_row(handler: &HandlerSummary) -> [String; 6] {
         rate(handler.per_second),
         rate(handler.errors_per_second),
         rate(handler.rejections_per_second),
-        handler.p50_ms.map(time).unwrap_or_default(),
-        handler.p99_ms.map(time).unwrap_or_default(),
+        handler.p50_ms.map_or_default(time),
+        handler.p99_ms.map_or_default(time),
     ]
 }
 

@@ -82,7 +82,7 @@ impl Line {
 
     fn to_text(&self) -> String {
         let time = self.at.get(11..19).unwrap_or(&self.at);
-        let child = self.child.as_ref().map(|id| printable(id) + " ").unwrap_or_default();
+        let child = self.child.as_ref().map_or_default(|id| printable(id) + " ");
         let head = format!(
             "{} {child}{}/{} {:<6} ",
             printable(time),

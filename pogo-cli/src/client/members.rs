@@ -58,7 +58,7 @@ fn member_table(members: &[Listed]) -> String {
 
     let row_with_load = |listed: &Listed| {
         let [name, status, weight, kinds, labels, version, address] = row(listed);
-        let load = listed.load.map(|load| load.to_string()).unwrap_or_default();
+        let load = listed.load.map_or_default(|load| load.to_string());
         [name, status, weight, load, kinds, labels, version, address]
     };
     let rows: Vec<_> = members.iter().map(row_with_load).collect();

@@ -1,7 +1,6 @@
 //! `pogo children --prefix P --after ID --limit N`.
 
 use std::{
-    convert::Infallible,
     io::{self, Write as _},
     num::NonZeroUsize,
 };
@@ -21,7 +20,7 @@ const GROWTH: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Paging {
     /// List only children whose ids begin with this text
-    #[arg(long, value_name = "PREFIX", value_parser = |text: &str| Ok::<_, Infallible>(exact_name(text)))]
+    #[arg(long, value_name = "PREFIX", value_parser = |text: &str| Ok::<_, !>(exact_name(text)))]
     prefix: Option<String>,
     /// List only children whose ids sort after this one
     #[arg(long, value_name = "ID", value_parser = |text: &str| ChildId::new(exact_name(text)))]

@@ -37,7 +37,7 @@ pub(crate) struct RetireArgs {
 pub(crate) async fn run(args: RetireArgs) -> Result<Answered, ClientError> {
     let kind = Kind::new(args.kind)?;
     let client = Client::of(&args.target)?;
-    let query = args.confirm.map(|count| format!("?confirm={count}")).unwrap_or_default();
+    let query = args.confirm.map_or_default(|count| format!("?confirm={count}"));
     let path = format!("/v1/kinds/{}{query}", segment(kind.as_str()));
 
     let mut deleted = 0;

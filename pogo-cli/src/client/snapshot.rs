@@ -33,7 +33,7 @@ use super::{
 use crate::text::{REPLICA_OF, exact_name};
 
 /// How long a transfer may make no progress.
-const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const TIMEOUT: Duration = Duration::from_mins(15);
 const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const PARTIAL_FILE: &str = "this snapshot was saved during an unfinished restore or after a loss of data, so it may lack children; \
@@ -560,8 +560,7 @@ fn describe_save(Saved { summary, scope, .. }: &Saved) -> String {
         *summary;
     let noun = if children == 1 { "child" } else { "children" };
     let exactness = if summary.exact { "exact" } else { "not exact" };
-    let scope =
-        scope.as_ref().map(|scope| format!(", and has the scope {scope:?}")).unwrap_or_default();
+    let scope = scope.as_ref().map_or_default(|scope| format!(", and has the scope {scope:?}"));
     let saved = format!(
         "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n\
          the snapshot is {exactness}{scope}\n"

@@ -29,7 +29,7 @@ use crate::text::{self, printable, printable_json, printable_name};
 /// The largest file that the agent accepts as a state.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// How long a replacement may take. It can wait for a failed member, and for the child to stop.
-const TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Shows or repairs a child's stored state, its forks and its pending items
 ///
@@ -135,7 +135,7 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
         print(&(printable_json(bare(&state)?) + "\n"))?;
         return Ok(Answered::Done);
     }
-    let confirmation = args.choose.as_deref().map(confirmation).unwrap_or_default();
+    let confirmation = args.choose.as_deref().map_or_default(confirmation);
     client.show(&state, |state| confirmation + &to_text(state))?;
     Ok(Answered::Done)
 }
@@ -247,7 +247,7 @@ fn row(name: &str, version: &StateVersion) -> [String; 4] {
     [
         printable(name),
         version.checkpoints.to_string(),
-        retained.map(|time| time.to_string()).unwrap_or_default(),
+        retained.map_or_default(|time| time.to_string()),
         printable(&preview(version.state.get())),
     ]
 }

@@ -26,8 +26,7 @@ fn to_text(status: &ClusterStatus) -> String {
     let children = counts(&status.children);
     let notices: Vec<_> =
         status.notices.iter().map(|notice| format!("notice:   {}\n", printable(notice))).collect();
-    let voters =
-        status.quorum.as_ref().map(|quorum| format!("voters:   {quorum}\n")).unwrap_or_default();
+    let voters = status.quorum.as_ref().map_or_default(|quorum| format!("voters:   {quorum}\n"));
     let sharded: Vec<_> = status
         .sharded
         .iter()
@@ -66,8 +65,8 @@ fn counts(by_status: &BTreeMap<String, usize>) -> String {
 
 fn row(problem: &Problem) -> [String; 3] {
     [
-        problem.child.as_deref().map(printable_name).unwrap_or_default(),
-        problem.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        problem.child.as_deref().map_or_default(printable_name),
+        problem.member.as_ref().map_or_default(ToString::to_string),
         format!("{}: {}", problem.status, problem.reason),
     ]
 }

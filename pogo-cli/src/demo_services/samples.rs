@@ -1,7 +1,6 @@
 //! Sample services on loopback for the demo: three healthy, one slow and one flaky.
 
 use std::{
-    convert::Infallible,
     io,
     net::{Ipv4Addr, SocketAddr},
     time::Duration,
@@ -132,7 +131,7 @@ async fn next(listener: &TcpListener, open: &mut JoinSet<()>) -> TcpStream {
     }
 }
 
-async fn respond(behaviour: Behaviour) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn respond(behaviour: Behaviour) -> Result<Response<Full<Bytes>>, !> {
     if let Behaviour::Slow(delay) = behaviour {
         sleep(delay).await;
     }

@@ -6,7 +6,7 @@ pub(crate) fn without_login(url: &str) -> String {
     let (rest, query) =
         tail.split_once('?').map_or((tail, None), |(rest, query)| (rest, Some(query)));
     let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    let query = query.map_or_default(|query| format!("?{query}"));
     format!("{scheme}://{rest}{query}")
 }
 

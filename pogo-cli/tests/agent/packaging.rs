@@ -46,7 +46,7 @@ fn metrics(text: &str) -> Vec<(String, Labels)> {
         let end = rest.find(|it: char| !it.is_ascii_alphanumeric() && it != '_');
         let (name, rest) = rest.split_at(end.unwrap_or(rest.len()));
         let inside = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
-        (name.to_owned(), inside.map(|(inside, _)| labels(inside)).unwrap_or_default())
+        (name.to_owned(), inside.map_or_default(|(inside, _)| labels(inside)))
     });
     named.collect()
 }

@@ -111,7 +111,7 @@ impl Agent {
     }
 
     pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
-        let body = body.map(ToString::to_string).unwrap_or_default();
+        let body = body.map_or_default(ToString::to_string);
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n",

@@ -17,7 +17,7 @@ use super::process::{Agent, pogo, wait_for};
 fn member(dir: &Path, name: &str, seed: Option<&Agent>) -> Agent {
     let config = dir.join("pogo.toml");
     fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
-    let seeds = seed.map(|it| format!("&seeds={}", it.gossip_address())).unwrap_or_default();
+    let seeds = seed.map_or_default(|it| format!("&seeds={}", it.gossip_address()));
     let url = format!("gossip://127.0.0.1:0?preset=local{seeds}");
     Agent::start(&["--name", name, "--backend", &url, "--config", config.to_str().unwrap()])
 }

@@ -57,7 +57,7 @@ fn https_works_for_clients_and_between_agents() {
         (format!("https://{}", plain.address), Some(&cert), "does not use HTTPS"),
     ] {
         let ca = ca.map(|file| ["--http-ca", file.as_str()]);
-        let args = [&["members"][..], ca.as_ref().map(|it| &it[..]).unwrap_or_default()].concat();
+        let args = [&["members"][..], ca.as_ref().map_or_default(|it| &it[..])].concat();
         let (output, message) = ask(&url, &args);
         assert_eq!(output.status.code(), Some(1), "{message}");
         assert!(message.contains(reason), "{reason}: {message}");

@@ -36,7 +36,7 @@ impl Safe {
         self.huge = u128::MAX;
         self.by_number = [(u64::MAX, i64::MIN)].into();
         self.note = note;
-        cx.set_alarm_at(std::time::UNIX_EPOCH + Duration::from_secs(4_118_083_200));
+        cx.set_alarm_at(std::time::UNIX_EPOCH + Duration::from_hours(47_663 * 24));
     }
 
     fn add(&mut self, amount: u64) {

@@ -212,7 +212,7 @@ mod tests {
     fn generated_keys_differ_and_round_trip() {
         let one = Key::generate().unwrap();
         let other = Key::generate().unwrap();
-        assert!(one != other);
+        assert_ne!(one, other);
         assert_eq!(Key::from_text(&one.to_text()).unwrap(), one);
     }
 

@@ -62,8 +62,8 @@ impl Decision<'_> {
             | Content::Missing) => content,
         };
 
-        let ours = self.parent.map(|parent| parent.history.position).unwrap_or_default();
-        let theirs = current.map(|entry| entry.history.position).unwrap_or_default();
+        let ours = self.parent.map_or_default(|parent| parent.history.position);
+        let theirs = current.map_or_default(|entry| entry.history.position);
         let position = Position {
             decisions: ours.decisions.max(theirs.decisions).saturating_add(1).max(self.min_rank),
             checkpoints: ours.checkpoints.max((content == Content::Checkpoint).into()),

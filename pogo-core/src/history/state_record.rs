@@ -49,8 +49,7 @@ impl StateRecord {
     fn encode(&self, value: &impl Serialize) -> Result<Bytes, RecordError> {
         let mut bytes = Vec::with_capacity(self.state.len() + OVERHEAD_BYTES);
         bytes.push(PACKED_VERSION);
-        let bytes =
-            postcard::to_extend(value, bytes).map_err(|e| RecordError::Bytes(e.to_string()))?;
+        postcard::to_extend(value, &mut bytes).map_err(|e| RecordError::Bytes(e.to_string()))?;
         Ok(bytes.into_boxed_slice().into())
     }
 

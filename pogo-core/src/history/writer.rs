@@ -96,7 +96,7 @@ impl Writer {
     /// Creates the writer of an instance that starts from the head of `replica`.
     pub(crate) fn new(replica: &Replica, life: Life) -> Self {
         let tip = replica.head(life).map(|head| Entry { value: None, ..head.clone() });
-        let position = tip.as_ref().map(|tip| tip.history.position).unwrap_or_default();
+        let position = tip.as_ref().map_or_default(|tip| tip.history.position);
         let term = position.term.saturating_add(1 + u64::from(replica.failovers));
         Self { tip, inherited: position.checkpoints, acknowledged: None, term, branch: None }
     }
@@ -214,7 +214,7 @@ impl Writer {
         content: Content,
         rival: Position,
     ) -> Position {
-        let tip = self.tip.as_ref().map(|tip| tip.history.position).unwrap_or_default();
+        let tip = self.tip.as_ref().map_or_default(|tip| tip.history.position);
         let after = |count: u64| count.saturating_add(1);
 
         // An instance's first write to a quorum always counts, so that it outranks what a predecessor left on a minority.

@@ -43,7 +43,7 @@ const MAX_STRIKES: u8 = 4;
 const MAX_REQUEST_STRIKES: u8 = 2;
 /// The first quarantine. Each later one is four times as long.
 const QUARANTINE: Duration = Duration::from_secs(600);
-const LONGEST_QUARANTINE: Duration = Duration::from_secs(24 * 3_600);
+const LONGEST_QUARANTINE: Duration = Duration::from_hours(24);
 /// The total weight of the trials on one member.
 const CAPACITY: usize = 64;
 

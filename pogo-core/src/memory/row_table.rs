@@ -82,7 +82,7 @@ impl RowTable {
             let hold = row.and_then(|it| it.hold).filter(|&(by, until)| until > now && is_peer(by));
             LoadedRow {
                 expected: row.map_or(Expected::Missing(self.epoch), |it| Expected::Tag(it.tag)),
-                status: row.map(|it| it.status).unwrap_or_default(),
+                status: row.map_or_default(|it| it.status),
                 contents: row.and_then(|it| it.contents.clone()),
                 held_for: hold.map(|(_, until)| until.since(now)),
                 is_closed: self.closed.iter().any(|kind| belongs_to(id, kind)),

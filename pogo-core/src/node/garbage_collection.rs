@@ -30,7 +30,7 @@ const SCAN: usize = 10_000;
 const BATCH: usize = 1_000;
 /// How long other members get to return, restore lost records and declare their initial children
 /// before collection begins or resumes. A shorter retention replaces it.
-const WARM_UP: Duration = Duration::from_secs(10 * 60);
+const WARM_UP: Duration = Duration::from_mins(10);
 /// How long an expired record must remain before collection counts as blocked. Live peers sync sooner.
 #[cfg(feature = "runtime")]
 const BLOCKED_AFTER: Duration = Duration::from_secs(60);

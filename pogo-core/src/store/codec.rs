@@ -48,12 +48,12 @@ pub struct ConnectionId {
 /// Encodes a value for the store.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     // This cannot fail, because postcard supports every stored type.
-    postcard::to_stdvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// Decodes a stored value. If it is invalid, logs a warning with `key` and returns `None`.
 pub fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Option<T> {
-    if let Ok((value, [])) = postcard::take_from_bytes(value) {
+    if let Ok(value) = postcard::from_bytes_exact(value) {
         return Some(value);
     }
 

@@ -33,7 +33,7 @@ pub struct Seal {
 impl Seal {
     /// Returns the seal of a cluster that has used these generations. It also admits the processes that `previous` admits.
     pub fn new(previous: Option<Self>, generations: &[u64], now: WallTime) -> Self {
-        let mut all = previous.map(|seal| seal.generations).unwrap_or_default();
+        let mut all = previous.map_or_default(|seal| seal.generations);
         append(&mut all, generations);
 
         Self { generations: all, sealed_at: now }

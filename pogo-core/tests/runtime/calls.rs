@@ -1,6 +1,6 @@
 //! Calls to children on the same member and on other members.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::{ChildId, MemberName},
@@ -179,9 +179,9 @@ async fn invalid_request_fails_with_the_cause() {
     for member in [&a, &b] {
         let nobody = ChildId::new("sum/nobody").unwrap();
         let error = add(member, &nobody, 1).await.unwrap_err();
-        assert!(matches!(error, CallError::NotFound { .. }), "{error:?}");
+        assert_matches!(error, CallError::NotFound { .. });
         let error = member.child_ref::<Other>(id.clone()).call(&"x".to_owned()).await.unwrap_err();
-        assert!(matches!(error, CallError::OtherKind { .. }), "{error:?}");
+        assert_matches!(error, CallError::OtherKind { .. });
         let error = member.call_json(&id, &json("{\"Take\":1}"), WITHIN).await.unwrap_err();
         let message = error.to_string();
         assert!(
@@ -192,7 +192,7 @@ async fn invalid_request_fails_with_the_cause() {
     }
     let long = format!("\"{}\"", "x".repeat(limits::CALL_BYTES));
     let error = b.call_json(&id, &json(&long), WITHIN).await.unwrap_err();
-    assert!(matches!(error, CallError::TooLarge { .. }), "{error:?}");
+    assert_matches!(error, CallError::TooLarge { .. });
     assert_eq!(add(&b, &id, 1).await.unwrap(), 1, "later calls must still work");
 }
 
@@ -211,10 +211,10 @@ async fn child_that_does_not_read_is_busy_once_its_mailbox_is_full() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(error, CallError::Busy { .. }), "{error:?}");
+    assert_matches!(error, CallError::Busy { .. });
     assert_eq!(taken, limits::CALLS_WAITING);
     let error = b.child_ref::<Sum>(id.clone()).cast(&Order::Hush).await.unwrap_err();
-    assert!(matches!(error, CallError::Busy { .. }), "{error:?}");
+    assert_matches!(error, CallError::Busy { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]

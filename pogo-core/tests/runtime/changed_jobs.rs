@@ -1,6 +1,7 @@
 //! Releases that change or remove a job, and lists that lose their rows.
 
 use std::{
+    assert_matches,
     future::{self, pending},
     io,
     time::Duration,
@@ -109,7 +110,7 @@ async fn removed_job_is_retired_with_its_poller_its_paused_workers_and_their_sta
 
     let new = ready(member("new")).await;
     let refusal = new.retire_kind(&kind("feed"), Some(301), drop).await;
-    assert!(matches!(refusal, Err(RetireError::InUse { .. })), "{refusal:?}");
+    assert_matches!(refusal, Err(RetireError::InUse { .. }));
     has_notices(&new, &[]).await;
 
     old.shutdown().await;

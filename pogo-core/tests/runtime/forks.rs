@@ -1,6 +1,6 @@
 //! An acknowledged checkpoint survives partitions, data loss and stops, or an operator can get it back.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{assert_matches, collections::BTreeSet, time::Duration};
 
 use pogo_core::{
     runtime::{
@@ -171,7 +171,7 @@ async fn state_can_be_set_while_the_child_waits_for_its_checkpoint_or_is_paused(
     let x = id("list/x");
     waits_for_its_checkpoint(&member).await;
     let refusal = member.set_state(&x, "no list").await;
-    assert!(matches!(refusal, Err(ChildStateError::Refused { .. })), "{refusal:?}");
+    assert_matches!(refusal, Err(ChildStateError::Refused { .. }));
     assert_eq!(member.set_state(&x, &[7]).await.unwrap().fork, None);
     has_items(&list(&member, Exclusivity::Strict), &[7.0]).await;
     member.pause_child(&x).await.unwrap();
@@ -186,7 +186,7 @@ async fn checkpoint_is_still_missing_after_a_save_and_a_restore() {
     let (member, _) = after_data_loss(Exclusivity::Strict).await;
     let x = id("list/x");
     let choice = member.choose_state(&x, StateChoice::Current).await;
-    assert!(matches!(choice, Err(ChildStateError::Refused { .. })), "{choice:?}");
+    assert_matches!(choice, Err(ChildStateError::Refused { .. }));
     let file = member.save_snapshot().await.unwrap().to_bytes();
     let snapshot = pogo_core::runtime::ClusterSnapshot::from_bytes(&file).unwrap();
     assert_eq!((snapshot.summary().with_state, snapshot.summary().missing_state), (0, 1));

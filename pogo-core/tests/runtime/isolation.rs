@@ -259,7 +259,7 @@ async fn unknown_kinds_and_entities_cannot_be_isolated() {
 
 #[tokio::test(start_paused = true)]
 async fn paused_clock_skips_the_waits_of_a_child_but_not_its_blocking_work() {
-    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    const DAY: Duration = Duration::from_hours(24);
     let (sender, mut elapsed) = tokio::sync::mpsc::unbounded_channel();
     let builder = alone().singleton("daily", move |cx: ChildContext| {
         let sender = sender.clone();

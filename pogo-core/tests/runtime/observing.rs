@@ -1,6 +1,6 @@
 //! Events, watches and lists agree with each other and end with the supervisor.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use futures_util::FutureExt;
 use pogo_core::{
@@ -54,7 +54,7 @@ async fn snapshot_plus_events_equals_the_child_list() {
     let mut events = supervisor.events();
     let mut fold = Fold::default();
     let first = next(&mut events).await;
-    assert!(matches!(first, EventItem::Snapshot(_)), "{first:?}");
+    assert_matches!(first, EventItem::Snapshot(_));
     fold.take(first);
     for name in ["a", "b", "c"] {
         supervisor.start_child(child("idle", name, &())).await.unwrap();
@@ -80,7 +80,7 @@ async fn lagging_reader_is_notified_and_gets_a_new_snapshot() {
     assert!(results.iter().all(Result::is_ok));
     all_running(&supervisor, 4_000).await;
     let lagged = next(&mut events).await;
-    assert!(matches!(lagged, EventItem::Lagged { missed } if missed > 0), "{lagged:?}");
+    assert_matches!(lagged, EventItem::Lagged { missed } if missed > 0);
     let EventItem::Snapshot(snapshot) = next(&mut events).await else { panic!("no snapshot") };
     assert_eq!(snapshot.children.len(), 4_000);
     assert!(snapshot.children.iter().all(|child| child.status == Status::Running));

@@ -1,6 +1,6 @@
 //! Declared sets, and pausing their children.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{assert_matches, collections::BTreeSet, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::ChildId,
@@ -105,7 +105,7 @@ async fn older_conflicting_and_oversized_lists_change_nothing() {
     let mut options = ApplyOptions::default();
     options.set = Some("s".parse().unwrap());
     for result in [a.apply_set("s", u64::MAX, []).await, a.apply(list("a1"), &options).await] {
-        assert!(matches!(result, Err(ApplyError::RevisionConflict { .. })), "{result:?}");
+        assert_matches!(result, Err(ApplyError::RevisionConflict { .. }));
     }
     let many = std::iter::repeat_n(list("b1").remove(0), limits::SET_CHILDREN + 1);
     assert!(matches!(a.apply_set("t", 1, many).await, Err(ApplyError::TooManyChildren { .. })));
@@ -241,7 +241,7 @@ async fn deploy_and_rollback_change_the_list_under_one_revision() {
         assert_eq!(report.waits_for, [old.me().await.unwrap().id.name]);
         assert_eq!(difference(&report), ["", "", "", ""]);
         let changed = new.apply_set("s", 1, list("z9")).await;
-        assert!(matches!(changed, Err(ApplyError::RevisionConflict { .. })), "{changed:?}");
+        assert_matches!(changed, Err(ApplyError::RevisionConflict { .. }));
 
         old.shutdown().await;
         has_specs(&runner, text).await;
@@ -265,7 +265,7 @@ async fn concurrent_caller_and_operator_still_get_a_conflict() {
     options.revision = Some(1);
     options.prune = true;
     for result in [concurrent, c.apply(list("a2"), &options).await] {
-        assert!(matches!(result, Err(ApplyError::RevisionConflict { .. })), "{result:?}");
+        assert_matches!(result, Err(ApplyError::RevisionConflict { .. }));
     }
     has_specs(&c, "a1").await;
 }

@@ -1,6 +1,6 @@
 //! How a snapshot is merged into a cluster.
 
-use std::{io::Cursor, sync::Arc};
+use std::{assert_matches, io::Cursor, sync::Arc};
 
 use pogo_core::{
     memory::{HubConfig, MemoryBackend},
@@ -93,7 +93,7 @@ async fn cordons_and_epoch_apply_first_and_an_unfit_target_is_unchanged() {
     for unfit in [without_claims, ready(alone()).await] {
         let empty = unfit.save_snapshot().await.unwrap();
         let result = unfit.restore_snapshot(&snapshot, RestoreOptions::default(), |_| ()).await;
-        assert!(matches!(result, Err(SnapshotError::CannotRun { count: 1, .. })), "{result:?}");
+        assert_matches!(result, Err(SnapshotError::CannotRun { count: 1, .. }));
         assert_eq!(unfit.save_snapshot().await.unwrap(), empty);
     }
 
@@ -167,7 +167,7 @@ async fn state_that_changes_in_the_file_after_the_check_is_not_restored() {
 
     let target = ready(alone().kind_fn("k", keep_much)).await;
     let result = target.restore_snapshot_file(file, RestoreOptions::default(), |_| ()).await;
-    assert!(matches!(result, Err(SnapshotError::File { .. })), "{result:?}");
+    assert_matches!(result, Err(SnapshotError::File { .. }));
     assert_eq!(target.save_snapshot().await.unwrap().summary().children, 0);
 }
 
@@ -194,7 +194,7 @@ async fn snapshot_that_is_not_exact_is_streamed_and_restored_only_on_request() {
     let mut options = RestoreOptions::default();
     for refused in [snapshot.clone(), snapshot.clone().select(|_, _| true)] {
         let result = target.restore_snapshot(&refused, options, |_| ()).await;
-        assert!(matches!(result, Err(SnapshotError::Inexact { .. })), "{result:?}");
+        assert_matches!(result, Err(SnapshotError::Inexact { .. }));
     }
     assert_eq!(target.unfinished_restore().await.unwrap(), None);
 
@@ -277,7 +277,7 @@ async fn interrupted_restore_refuses_another_snapshot_and_accepts_the_file_of_it
         options.overwrite = overwrite;
 
         let result = target.restore_snapshot(&second, options, |_| ()).await;
-        assert!(matches!(result, Err(SnapshotError::OtherSnapshot { .. })), "{result:?}");
+        assert_matches!(result, Err(SnapshotError::OtherSnapshot { .. }));
     }
 
     let file = SnapshotFile::open(Cursor::new(first.to_bytes())).unwrap();

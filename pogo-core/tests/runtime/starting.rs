@@ -1,6 +1,6 @@
 //! Starting supervisors and children. Invalid input is rejected without side effects.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
@@ -36,11 +36,11 @@ fn too_many_labels(mut spec: ChildSpec) -> ChildSpec {
 async fn unacceptable_specs_change_nothing() {
     let supervisor = ready(counting(alone(), &Count::default())).await;
     let foreign = supervisor.start_child(child("k", "c", &"text")).await;
-    assert!(matches!(foreign, Err(StartChildError::Args { .. })), "{foreign:?}");
+    assert_matches!(foreign, Err(StartChildError::Args { .. }));
     let labels = supervisor.start_or_replace(too_many_labels(child("k", "c", &1))).await;
-    assert!(matches!(labels, Err(StartChildError::Spec(_))), "{labels:?}");
+    assert_matches!(labels, Err(StartChildError::Spec(_)));
     let absent = supervisor.replace_child(child("k", "c", &1)).await;
-    assert!(matches!(absent, Err(StartChildError::NotFound { .. })), "{absent:?}");
+    assert_matches!(absent, Err(StartChildError::NotFound { .. }));
     assert_eq!(supervisor.count_children().await, Ok(0));
 }
 
@@ -50,9 +50,9 @@ async fn start_and_terminate_report_whether_the_child_existed() {
     let c = id("c");
     assert_eq!(supervisor.start_child(child("k", "c", &1)).await.unwrap(), Started::Accepted);
     let again = supervisor.start_child(child("k", "c", &1)).await.unwrap();
-    assert!(matches!(again, Started::AlreadyPresent(_)), "{again:?}");
+    assert_matches!(again, Started::AlreadyPresent(_));
     let other = supervisor.start_child(child("k", "c", &2)).await;
-    assert!(matches!(other, Err(StartChildError::Conflict { .. })), "{other:?}");
+    assert_matches!(other, Err(StartChildError::Conflict { .. }));
     supervisor.replace_child(child("k", "c", &2)).await.unwrap();
     assert_eq!(supervisor.terminate_child(&c).await.unwrap(), Terminated::Accepted);
     supervisor.wait_gone(&c, WITHIN).await.unwrap();
@@ -120,19 +120,19 @@ async fn invalid_settings_are_rejected_at_start() {
     let kind = |builder: Builder| counting(builder, &Count::default());
 
     let error = refused(Supervisor::builder("s")).await;
-    assert!(matches!(error, StartError::NoBackend), "{error:?}");
+    assert_matches!(error, StartError::NoBackend);
     let error = refused(Supervisor::builder("s").backend("nonsense://x")).await;
-    assert!(matches!(error, StartError::Backend(_)), "{error:?}");
+    assert_matches!(error, StartError::Backend(_));
     let error = refused(alone().name("")).await;
-    assert!(matches!(error, StartError::Id(_)), "{error:?}");
+    assert_matches!(error, StartError::Id(_));
     let error = refused(kind(kind(alone()))).await;
-    assert!(matches!(error, StartError::DuplicateKind { .. }), "{error:?}");
+    assert_matches!(error, StartError::DuplicateKind { .. });
     let error = refused(alone().start_timeout(Duration::ZERO)).await;
-    assert!(matches!(error, StartError::Setting { setting: "start_timeout", .. }), "{error:?}");
+    assert_matches!(error, StartError::Setting { setting: "start_timeout", .. });
     let error = refused(alone().min_members(0)).await;
-    assert!(matches!(error, StartError::Setting { setting: "min_members", .. }), "{error:?}");
+    assert_matches!(error, StartError::Setting { setting: "min_members", .. });
     let error = refused(kind(alone()).children([child("k", "c", &"text")])).await;
-    assert!(matches!(error, StartError::Child { .. }), "{error:?}");
+    assert_matches!(error, StartError::Child { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,10 +140,7 @@ async fn name_of_a_live_member_is_refused_and_free_once_it_has_left() {
     let cluster = Cluster::new();
     let first = ready(cluster.member("a")).await;
     let error = cluster.member("a").start().await.expect_err("the name is taken");
-    assert!(
-        matches!(&error, StartError::Join { source: MembershipError::NameTaken { .. }, .. }),
-        "{error:?}"
-    );
+    assert_matches!(&error, StartError::Join { source: MembershipError::NameTaken { .. }, .. });
     first.shutdown().await;
     ready(cluster.member("a")).await;
 }
@@ -192,7 +189,7 @@ async fn strict_mode_with_weak_claims_is_rejected_naming_the_mode_and_backend() 
     ];
     for builder in strong {
         let error = builder.start().await.expect_err("the backend is unreachable");
-        assert!(matches!(error, StartError::Join { .. }), "{error:?}");
+        assert_matches!(error, StartError::Join { .. });
     }
 }
 

@@ -72,7 +72,7 @@ impl Condition {
     pub(super) fn note_failure(&mut self, handler: Option<&Handler>, cause: Cause) {
         // A refused write counts once, however many turns it covers.
         if let Some(handler) = handler.filter(|_| cause != Cause::StoreRefused) {
-            self.extend_series(Some(handler.name).filter(|_| cause != Cause::KeysFull), cause);
+            self.extend_series((cause != Cause::KeysFull).then_some(handler.name), cause);
         }
     }
 

@@ -73,7 +73,7 @@ use crate::{
 };
 
 /// The start of the year 2030.
-const START: Duration = Duration::from_secs(1_893_456_000);
+const START: Duration = Duration::from_hours(21_915 * 24);
 
 /// An error of a [`TestContext`], or of a handler or effect that it has run.
 ///

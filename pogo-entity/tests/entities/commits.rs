@@ -1,6 +1,6 @@
 //! When replies are sent, and what happens if a write fails.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use pogo_core::spec::Exclusivity;
 use pogo_entity::EntityError;
@@ -131,7 +131,7 @@ fn unknown_outcome_is_reported_and_its_key_settles_it() {
     cluster.via = cluster.holder();
     cluster.sim.cut(&[&[&cluster.via]]).unwrap();
     let outcome = cluster.add_with("key", Then::Reply);
-    assert!(matches!(outcome, Err(EntityError::Unknown { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(EntityError::Unknown { .. }));
     cluster.sim.heal();
     cluster.run_for(MINUTE);
     assert_eq!((cluster.add_with("key", Then::Reply), cluster.sum()), (Ok(2), 2));

@@ -75,7 +75,7 @@ impl<const MODE: u8> Entity for Session<MODE> {
     }
 }
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A cluster whose session has the value 1.
 struct Setup<const MODE: u8> {

@@ -1,6 +1,6 @@
 //! Alarms, results and requests take turns.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use pogo_core::runtime::{ChildKinds, Exit};
@@ -23,7 +23,7 @@ struct Job {
     results: u32,
 }
 
-async fn nothing((): &(), (): (), _: EffectId) -> Result<(), Infallible> {
+async fn nothing((): &(), (): (), _: EffectId) -> Result<(), !> {
     Ok(())
 }
 

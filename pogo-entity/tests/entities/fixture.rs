@@ -118,7 +118,7 @@ impl Entity for Account {
     async fn alarm(&mut self, cx: &mut Context<Self>) -> Exit {
         self.alarms += 1;
         cx.shared().attempts.fetch_add(1, Relaxed);
-        match cx.shared().failures.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1)) {
+        match cx.shared().failures.try_update(Relaxed, Relaxed, |it| it.checked_sub(1)) {
             Ok(left) if left % 2 == 0 => panic!("the mail server is down"),
             Ok(_) => Err("the mail server is down".into()),
             Err(_) => Ok(()),

@@ -1,6 +1,6 @@
 //! Creation, deletion and stored state of other types.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use pogo_core::{
     runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError, internal},
@@ -51,7 +51,7 @@ fn row_that_cannot_be_read_is_not_reported_as_absent_or_gone() {
 
     let member = cluster.member();
     let gone = cluster.sim.block_on(async move { member.wait_gone(&id(), SECOND).await }).unwrap();
-    assert!(matches!(gone, Err(WaitError::Unlisted { .. })), "{gone:?}");
+    assert_matches!(gone, Err(WaitError::Unlisted { .. }));
 
     cluster.deny(true);
     let member = cluster.member();

@@ -1,6 +1,6 @@
 //! A recovery ends with the right data despite partitions and early clients, or reports that it has not.
 
-use std::num::NonZeroU32;
+use std::{assert_matches, num::NonZeroU32};
 
 use pogo_core::runtime::{
     ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotError, StateChoice,
@@ -124,7 +124,7 @@ fn isolated_voter_restores_nothing() {
 
     for snapshot in [selection, snapshot] {
         let result = try_restore(&mut bank, &snapshot);
-        assert!(matches!(result, Err(SnapshotError::NoQuorum { .. })), "{result:?}");
+        assert_matches!(result, Err(SnapshotError::NoQuorum { .. }));
     }
 
     bank.sim.heal();
@@ -137,7 +137,7 @@ fn restore_that_loses_its_quorum_fails_and_its_repetition_survives_the_member() 
     let snapshot = with_pending_transfer();
     let mut bank = with_quorum(&VOTERS);
     let result = restore_with_fault(&mut bank, &snapshot, |it| it.sim.cut(&[&["m0"]]).unwrap());
-    assert!(matches!(result, Some(Err(SnapshotError::Backend(_)))), "{result:?}");
+    assert_matches!(result, Some(Err(SnapshotError::Backend(_))));
 
     bank.sim.heal();
     try_restore(&mut bank, &snapshot).unwrap();

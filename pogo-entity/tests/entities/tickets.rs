@@ -1,6 +1,9 @@
 //! The outcome of a write without a key.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    assert_matches,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use pogo_core::runtime::internal;
 use pogo_entity::{Cause, EntityError};
@@ -125,7 +128,7 @@ fn large_reply_is_not_stored_with_its_ticket() {
 #[test]
 fn write_that_outlasts_its_timeout_is_unknown() {
     let result = Bank::new().act("a", Act::Wait(MINUTE * 5));
-    assert!(matches!(result, Err(EntityError::Unknown { .. })), "{result:?}");
+    assert_matches!(result, Err(EntityError::Unknown { .. }));
 }
 
 #[test]

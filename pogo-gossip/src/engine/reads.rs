@@ -40,7 +40,7 @@ const UNCONDITIONAL_BYTES: usize = 16 * 1024;
 /// Returns the key that follows `key` in a request if the reader has this large record. No record has such a key.
 fn validator(key: &ScopedKey, record: &Record) -> Option<ScopedKey> {
     record.value.as_ref().filter(|value| value.len() > UNCONDITIONAL_BYTES)?;
-    let digest = xxh3_128(&postcard::to_allocvec(&record.stamp).ok()?);
+    let digest = xxh3_128(&postcard::to_vec(&record.stamp).ok()?);
     Some(ScopedKey { scope: key.scope.clone(), key: Key::new(format!("unless/{digest:032x}")) })
 }
 

@@ -96,7 +96,7 @@ impl OwnedStore {
 
     /// Returns the delta parts that bring a replica of `owner` from version `from` up to date.
     pub fn delta_since(&self, owner: PeerId, from: u64) -> Vec<Delta> {
-        self.replica(owner).map(|it| delta(owner, it, from)).unwrap_or_default()
+        self.replica(owner).map_or_default(|it| delta(owner, it, from))
     }
 
     /// Applies a delta, or buffers one part of it, received on `link`.

@@ -29,7 +29,7 @@ const MAX_HEADER_BYTES: u64 = 4096;
 /// The start of the file name of a damaged log's copy.
 const BACKUP_PREFIX: &str = "records.damaged-";
 /// How long such a copy is kept. It has records that may have been deleted since.
-const BACKUP_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const BACKUP_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// Error opening the data directory. The stored records are left unchanged.
 #[derive(Debug, thiserror::Error)]

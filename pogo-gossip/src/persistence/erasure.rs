@@ -10,12 +10,12 @@ use pogo_core::time::Timestamp;
 /// The delay for an empty log, and what each MiB adds to it.
 const MIN_DELAY: Duration = Duration::from_secs(10);
 const SECONDS_PER_MIB: u64 = 60;
-const MAX_DELAY: Duration = Duration::from_secs(60 * 60);
+const MAX_DELAY: Duration = Duration::from_hours(1);
 /// The delay for what an earlier process has left, so that frequent restarts cannot prevent the erasure. It keeps the
 /// compaction out of the short waits at the beginning of a join.
 const STARTUP_DELAY: Duration = Duration::from_secs(5);
 /// The interval between checks for expired backups.
-const BACKUP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const BACKUP_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The deadlines for erasing data.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ impl SharedStore {
     pub(crate) fn in_differing_leaves(&self, theirs: &[(u16, Hashes)]) -> Vec<(ScopedKey, Record)> {
         let leaves = self.lowest_nodes().into_iter().flat_map(|(index, mine)| {
             let found = theirs.binary_search_by_key(&index, |(it, _)| *it).ok();
-            let other = found.and_then(|at| theirs.get(at)).map(|(_, it)| *it).unwrap_or_default();
+            let other = found.and_then(|at| theirs.get(at)).map_or_default(|(_, it)| *it);
             mine.differing(other).map(move |place| (index << 4) | place)
         });
         let entries = leaves.flat_map(|leaf| self.chain(leaf));

@@ -38,7 +38,7 @@ impl SharedStore {
 
     /// Returns the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        self.changes.as_mut().map(std::mem::take).unwrap_or_default()
+        self.changes.as_mut().map_or_default(std::mem::take)
     }
 
     /// Returns whether a change since the last call has made an earlier one obsolete. Replayed changes count too.

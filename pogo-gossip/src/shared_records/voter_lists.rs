@@ -93,7 +93,7 @@ fn decode(record: &Record) -> Option<VoterList> {
 
 /// The stamp has no author, so that peers which combine the same versions get the same record.
 fn encode(list: &VoterList, clock: u64) -> Option<Record> {
-    let value = Bytes::from(postcard::to_allocvec(list).ok()?);
+    let value = Bytes::from(postcard::to_vec(list).ok()?);
     let version = Version::of(clock, BootId::from_random(0), Some(&value));
     Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value) })
 }

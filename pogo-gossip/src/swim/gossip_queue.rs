@@ -76,7 +76,7 @@ impl<A: Address> GossipQueue<A> {
 
 /// Returns how often to send an update so that it reaches all `living` peers with high probability.
 pub(super) const fn retransmits(living: usize) -> u32 {
-    2 + 3 * (usize::BITS - living.leading_zeros()) / 2
+    2 + 3 * living.bit_width() / 2
 }
 
 /// Returns an upper bound on an update's encoded size.

@@ -154,7 +154,7 @@ fn slow_peers_cause_no_false_failures_of_healthy_peers() {
             healthy.is_empty(),
             "seed {seed}: {} false failures, first {:?}",
             healthy.len(),
-            &healthy[0]
+            healthy[0]
         );
     }
 }

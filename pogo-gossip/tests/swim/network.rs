@@ -339,7 +339,7 @@ impl Network {
     fn execute(&mut self, by: usize, output: SwimOutput) {
         match output {
             SwimOutput::Datagram { to, packet } => {
-                let size = postcard::to_stdvec(&packet).unwrap().len() + ENCRYPTION_OVERHEAD;
+                let size = postcard::to_vec(&packet).unwrap().len() + ENCRYPTION_OVERHEAD;
                 assert!(size <= 1200, "a datagram of {size} bytes: {packet:?}");
                 self.largest = self.largest.max(size);
                 let sent = &mut self.processes[by].sent;

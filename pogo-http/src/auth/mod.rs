@@ -141,7 +141,7 @@ struct AuditEntry {
 impl Drop for AuditEntry {
     fn drop(&mut self) {
         let Self { method, path, from, status } = self;
-        let from = from.map(|it| it.to_string()).unwrap_or_default();
+        let from = from.map_or_default(|it| it.to_string());
         let status = status.map_or_else(|| "disconnected".to_owned(), |it| it.as_str().to_owned());
         tracing::info!(target: LOG, %method, path, status, from, "change requested");
     }

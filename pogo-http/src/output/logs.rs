@@ -1,6 +1,6 @@
 //! `/v1/children/{id}/logs`: a child's recent output, from every member that has run it.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -216,7 +216,7 @@ fn body(
     lines: impl futures_util::Stream<Item = Bytes> + Send + 'static,
     permit: OwnedSemaphorePermit,
 ) -> Response {
-    let lines = Body::from_stream(lines.map(Ok::<_, Infallible>));
+    let lines = Body::from_stream(lines.map(Ok::<_, !>));
     (STREAM_HEADERS, with_guard(lines, permit)).into_response()
 }
 

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::display::rfc3339;
 
 /// How long a departed member stays listed.
-const RETENTION: Duration = Duration::from_secs(60 * 60);
+const RETENTION: Duration = Duration::from_hours(1);
 /// Maximum number of departed members to keep. The oldest are dropped first.
 const MAX_DEPARTED: usize = 256;
 

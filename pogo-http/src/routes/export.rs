@@ -1,7 +1,5 @@
 //! `/v1/export`: streams the names and states of one kind of entity as JSON lines.
 
-use std::convert::Infallible;
-
 use axum::{
     Extension, Router,
     body::Body,
@@ -61,7 +59,7 @@ async fn export(
         let item = scan.next().await;
         let continues =
             item.as_ref().is_some_and(|it| !matches!(it, Err(ScanError::Interrupted(_))));
-        Some((Ok::<_, Infallible>(line(item) + "\n"), continues.then_some(scan)))
+        Some((Ok::<_, !>(line(item) + "\n"), continues.then_some(scan)))
     });
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }

@@ -1,7 +1,6 @@
 //! Handlers for `/v1/snapshot`: save, restore, abandon a restore and accept a loss.
 
 use std::{
-    convert::Infallible,
     env,
     io::{self, Write},
 };
@@ -93,7 +92,7 @@ pub(crate) async fn restore(
     let lines = stream::iter([Ok(first)]).chain(stream::poll_fn(move |cx| lines.poll_recv(cx)));
     let body = Body::from_stream(lines.map(|line| {
         let line = line.unwrap_or_else(|error| json!(error));
-        Ok::<_, Infallible>(format!("{line}\n"))
+        Ok::<_, !>(format!("{line}\n"))
     }));
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
@@ -169,7 +168,7 @@ mod tests {
     async fn wrong_file_is_refused_before_the_upload_ends() {
         for (parts, reason) in [(["po", "ny"], "not a Pogo"), (["pogo snapshot", " 3"], "version")]
         {
-            let endless = stream::iter(parts.map(Ok::<_, Infallible>)).chain(stream::pending());
+            let endless = stream::iter(parts.map(Ok::<_, !>)).chain(stream::pending());
             let error = receive(Body::from_stream(endless)).await.unwrap_err();
             assert_eq!(error.code, "bad_snapshot");
             assert!(error.error.contains(reason), "{error:?}");

@@ -3,7 +3,7 @@
 //! Each stream starts with a snapshot. A client that falls behind receives a lag notice and a new
 //! snapshot, which replaces its state. Slow clients therefore never block the supervisor (R27).
 
-use std::{collections::BTreeSet, convert::Infallible, future::pending, time::Duration};
+use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use axum::{
     body::{Body, Bytes},
@@ -99,7 +99,7 @@ fn body(waiting: mpsc::Receiver<Chunk>, permit: OwnedSemaphorePermit) -> Respons
             Ok(chunk) => chunk?,
             Err(_quiet) => Chunk { text: Bytes::from_static(b":\n\n"), permit: None },
         };
-        Some((Ok::<_, Infallible>(text), (waiting, permit)))
+        Some((Ok::<_, !>(text), (waiting, permit)))
     });
     let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
     (headers, with_guard(Body::from_stream(chunk), permit)).into_response()

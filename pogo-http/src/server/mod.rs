@@ -10,10 +10,7 @@ pub(crate) mod nested;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 
-use std::{
-    collections::BTreeMap, convert::Infallible, future::Future, net::SocketAddr, sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -219,7 +216,7 @@ impl Connections {
 fn busy(
     service: &TowerToHyperService<Router>,
     request: Request<Incoming>,
-) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+) -> impl Future<Output = Result<Response, !>> + use<> {
     if is_probe(request.uri().path()) {
         return Either::Left(service.call(request));
     }
@@ -237,7 +234,7 @@ async fn begin<S>(
     limits: Limits,
     closing: watch::Receiver<bool>,
 ) where
-    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>,
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = !>,
 {
     // Disable Nagle's algorithm for small responses. A failure here only affects latency.
     drop(stream.set_nodelay(true));
@@ -286,7 +283,7 @@ async fn serve_http<S, T>(
     limits: Limits,
     mut closing: watch::Receiver<bool>,
 ) where
-    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>,
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = !>,
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let stream = TokioIo::new(stream);
@@ -385,7 +382,7 @@ mod tests {
         let wait = move || {
             arrive.send_modify(|count| *count += 1);
             let mut released = released.clone();
-            async move { released.wait_for(|it| *it).await.map(|_| "done").unwrap_or_default() }
+            async move { released.wait_for(|it| *it).await.map_or_default(|_| "done") }
         };
         let (address, _server) = serve_two(Router::new().route("/slow", get(wait))).await;
         let mut busy = [ask(address, "/slow").await, ask(address, "/slow").await];
@@ -409,7 +406,7 @@ mod tests {
                 let part = Bytes::from(vec![b'x'; 64 * 1024]);
                 let parts = stream::repeat_with(move || {
                     let _held = &guard;
-                    Ok::<_, Infallible>(part.clone())
+                    Ok::<_, !>(part.clone())
                 });
                 Body::from_stream(parts)
             }

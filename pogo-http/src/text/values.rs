@@ -7,7 +7,7 @@ use pogo_core::runtime::BackendUrl;
 use crate::split_link;
 
 /// The longest accepted duration. The limit prevents overflow when a duration is added to a time.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const LONGEST: Duration = Duration::from_hours(365 * 24);
 
 /// Returns whether the environment variable is set but blank. This counts as unset, because Compose
 /// files often produce blank variables.

@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     collections::BTreeSet,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
@@ -226,7 +227,7 @@ async fn silent_seed_address_does_not_block_the_others() {
     let who: BTreeSet<_> = answered.iter().map(|(addr, _)| *addr).collect();
     assert_eq!(who, BTreeSet::from([one.addr, other.addr]));
     assert!(answered.iter().all(|(_, is_last)| !is_last), "one address is still pending");
-    assert!(matches!(ended, Err(DialError::Unreachable(_))), "{ended:?}");
+    assert_matches!(ended, Err(DialError::Unreachable(_)));
 
     let (answered, ended) = dialled(call(&[one.addr, other.addr], &[])).await;
     assert_eq!(answered.iter().map(|(_, is_last)| *is_last).collect::<Vec<_>>(), [false, true]);
@@ -239,7 +240,7 @@ async fn seed_is_refused_only_if_all_its_addresses_refuse() {
     let closed = free_address().unwrap();
     assert_eq!(dialled(call(&[closed], &[])).await.1, Err(DialError::Refused));
     let (_, ended) = dialled(call(&[other.addr, closed], &[])).await;
-    assert!(matches!(ended, Err(DialError::Rejected(_))), "{ended:?}");
+    assert_matches!(ended, Err(DialError::Rejected(_)));
 }
 
 #[test]
@@ -287,10 +288,7 @@ async fn tcp_refusal_without_a_udp_probe_is_only_unreachable() {
     let closed = free_address().unwrap();
     one.network.dial(Target::Peer(closed));
     let input = one.next().await;
-    assert!(
-        matches!(input, Input::DialFailed { error: DialError::Unreachable(_), .. }),
-        "{input:?}"
-    );
+    assert_matches!(input, Input::DialFailed { error: DialError::Unreachable(_), .. });
 }
 
 #[tokio::test]
@@ -318,7 +316,7 @@ async fn link_to_a_slow_reader_is_closed() {
             None => assert!(sent < 20 * OUTBOUND_BYTES, "the send queue should be bounded"),
         }
     };
-    assert!(matches!(down, Input::LinkDown(link) if link == here), "{down:?}");
+    assert_matches!(down, Input::LinkDown(link) if link == here);
     assert_eq!(one.counters.read().overflows, 1);
     drop(other);
 }

@@ -1,7 +1,7 @@
 //! Invalid or unauthorized input yields a clear error or a counted drop, and the cluster keeps
 //! working.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{assert_matches, net::SocketAddr, time::Duration};
 
 use pogo_conformance::free_address;
 use pogo_core::{
@@ -25,7 +25,7 @@ async fn port_in_use_error_names_the_port() {
     let member = Member::join(keyed(), "one").await;
     let second = GossipConfig::new(member.addr());
     let error = Member::try_join(second, "two").await.map(drop).unwrap_err();
-    assert!(matches!(error, MembershipError::Misconfigured { .. }), "{error:?}");
+    assert_matches!(error, MembershipError::Misconfigured { .. });
     let text = error.to_string();
     assert!(text.contains(&format!("{} is in use", member.addr())), "{text}");
     assert!(text.contains("another port"), "{text}");
@@ -41,7 +41,7 @@ async fn join_with_another_key_or_cluster_fails_with_the_reason() {
     ] {
         let joined = Member::try_join(seeded(config, one.addr()), "stranger").await;
         let error = joined.map(drop).unwrap_err();
-        assert!(matches!(error, MembershipError::Denied { .. }), "{error:?}");
+        assert_matches!(error, MembershipError::Denied { .. });
         assert!(error.to_string().contains(advice), "{error}");
     }
     let backend = GossipMembership::isolated(seeded(keyed(), one.addr())).unwrap();

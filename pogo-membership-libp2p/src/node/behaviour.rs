@@ -20,7 +20,7 @@ const MAX_CONNECTIONS_PER_PEER: u32 = 16;
 const RESERVED: Duration = Duration::from_secs(3600);
 
 /// Maximum lifetime of a relayed connection, which is effectively unlimited.
-const CIRCUIT: Duration = Duration::from_secs(365 * 24 * 3600);
+const CIRCUIT: Duration = Duration::from_hours(365 * 24);
 
 /// The combined libp2p behaviour of a member.
 #[derive(NetworkBehaviour)]

@@ -52,7 +52,7 @@ impl<S> Metered<S> {
         source: Option<Source>,
         events: UnboundedSender<TaskEvent>,
     ) -> Self {
-        let source = Arc::new(source.map(OnceLock::from).unwrap_or_default());
+        let source = Arc::new(source.map_or_default(OnceLock::from));
         Self { stream, source, events, window_start: Instant::now(), bytes: 0 }
     }
 

@@ -79,7 +79,7 @@ impl Node {
                     "hole punching failed; continuing through the relay"
                 ),
             },
-            BehaviourEvent::Limits(never) => match never {},
+            BehaviourEvent::Limits(never) => never,
             BehaviourEvent::Calls(())
             | BehaviourEvent::Identify(_)
             | BehaviourEvent::Relayed(_)

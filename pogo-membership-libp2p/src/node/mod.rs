@@ -5,6 +5,7 @@
 
 mod address_book;
 mod advertise;
+#[expect(unreachable_code, reason = "`derive(NetworkBehaviour)` also wraps events of the type `!`")]
 mod behaviour;
 mod bulk_meter;
 mod call_streams;
@@ -240,10 +241,9 @@ impl Network for Node {
             }
             if let Ok(task_event) = self.arrivals.try_recv() {
                 self.on_task_event(task_event);
-            } else if let Some(event) = self.swarm.select_next_some().now_or_never() {
-                self.on_event(event);
             } else {
-                return None;
+                let event = self.swarm.select_next_some().now_or_never()?;
+                self.on_event(event);
             }
         }
     }

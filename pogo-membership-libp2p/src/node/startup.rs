@@ -69,7 +69,7 @@ pub(super) async fn open(
 pub(super) fn user_check(config: &Libp2pConfig) -> UserCheck {
     // Such settings are valid only if all listen addresses are loopback.
     let addr = config.listen.first().filter(|_| !config.has_access_policy());
-    addr.and_then(Multiaddr::ip_addr).map(UserCheck::without_key).unwrap_or_default()
+    addr.and_then(Multiaddr::ip_addr).map_or_default(UserCheck::without_key)
 }
 
 pub(super) async fn open_checking(
@@ -100,7 +100,7 @@ pub(super) async fn open_checking(
         mesh: MESH,
         trust: Trust {
             signer: Some(Arc::new(RecordSigner { keypair: key.keypair.clone(), me })),
-            names: config.allow.as_ref().map(AllowList::names).unwrap_or_default(),
+            names: config.allow.as_ref().map_or_default(AllowList::names),
         },
     };
     let mut network = node(swarm, key, me, config, cluster, shared, arrivals).await?;

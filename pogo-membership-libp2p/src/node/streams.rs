@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    convert::Infallible,
     net::IpAddr,
     sync::Arc,
     task::{Context, Poll},
@@ -161,7 +160,7 @@ impl Handler {
 }
 
 impl ConnectionHandler for Handler {
-    type FromBehaviour = Infallible;
+    type FromBehaviour = !;
     type ToBehaviour = Result<Stream, NoStream>;
     type InboundProtocol = ReadyUpgrade<StreamProtocol>;
     type OutboundProtocol = ReadyUpgrade<StreamProtocol>;
@@ -187,7 +186,7 @@ impl ConnectionHandler for Handler {
         Poll::Pending
     }
 
-    fn on_behaviour_event(&mut self, event: Infallible) {
+    fn on_behaviour_event(&mut self, event: !) {
         match event {}
     }
 

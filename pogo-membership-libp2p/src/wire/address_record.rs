@@ -60,6 +60,6 @@ impl AddressRecord {
 
     fn signed(&self) -> Option<Vec<u8>> {
         let payload = (PURPOSE, self.peer, self.version, &self.addresses);
-        postcard::to_allocvec(&payload).ok()
+        postcard::to_vec(&payload).ok()
     }
 }

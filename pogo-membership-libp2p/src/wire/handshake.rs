@@ -76,7 +76,7 @@ impl SecurityContext {
     }
 
     fn keys(&self) -> Vec<Key> {
-        self.ring.as_ref().map(KeyRing::keys).unwrap_or_default()
+        self.ring.as_ref().map_or_default(KeyRing::keys)
     }
 }
 
@@ -308,15 +308,17 @@ pub(crate) fn assert_stable(payload: &[u8]) {
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let handshake =
         Hello { version: VERSION, cluster: "pogo".into(), has_key: true, nonce: [3; 32] };
-    let mut samples = vec![postcard::to_allocvec(&handshake).unwrap()];
+    let mut samples = vec![postcard::to_vec(&handshake).unwrap()];
     for answer in [Answer::Welcome(Some([5; 32])), Answer::No(RejectReason::Key)] {
-        samples.push(postcard::to_allocvec(&answer).unwrap());
+        samples.push(postcard::to_vec(&answer).unwrap());
     }
     samples
 }
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use libp2p::identity::Keypair;
     use tokio::io::{DuplexStream, duplex};
 
@@ -364,10 +366,7 @@ mod tests {
             (security("blue", Some(7)), false, RejectReason::NotAllowed, false),
         ] {
             let [one, two] = meet(&blue, &other, admits).await;
-            assert!(
-                matches!(one, Err(HandshakeError::Refused(it)) if it == reject_reason),
-                "{one:?}"
-            );
+            assert_matches!(one, Err(HandshakeError::Refused(it)) if it == reject_reason);
             let told = match two {
                 Err(HandshakeError::Refused(it)) if is_mutual => it,
                 Err(HandshakeError::Rejected(it)) => it,
@@ -396,8 +395,8 @@ mod tests {
         };
         let (outcome, told) =
             tokio::join!(run_handshake(&mut here, &security, me, you, true), replayed);
-        assert!(matches!(outcome, Err(HandshakeError::Refused(RejectReason::Key))), "{outcome:?}");
-        assert!(matches!(told, Answer::No(RejectReason::Key)), "{told:?}");
+        assert_matches!(outcome, Err(HandshakeError::Refused(RejectReason::Key)));
+        assert_matches!(told, Answer::No(RejectReason::Key));
     }
 
     #[tokio::test]
@@ -407,7 +406,7 @@ mod tests {
             there.write_all(payload).await.unwrap();
             let outcome =
                 run_handshake(&mut here, &security("blue", None), peer(), peer(), true).await;
-            assert!(matches!(outcome, Err(HandshakeError::Foreign(_))), "{outcome:?}");
+            assert_matches!(outcome, Err(HandshakeError::Foreign(_)));
         }
     }
 }

@@ -52,7 +52,7 @@ fn signed(owner: PeerId, payload: &[u8]) -> Vec<u8> {
 
 fn digest_of(owner: PeerId, change: &Written<'_>) -> ChangeDigest {
     let Written { scope, boot, key, number, value } = change;
-    let payload = postcard::to_allocvec(&(owner, scope, boot, key, number, value));
+    let payload = postcard::to_vec(&(owner, scope, boot, key, number, value));
     let hash = Sha256::digest(payload.unwrap_or_default());
     hash.first_chunk().copied().unwrap_or_default()
 }

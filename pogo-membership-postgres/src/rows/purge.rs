@@ -1,6 +1,6 @@
 //! Advances the epoch of rows, and purges their tombstones.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use pogo_core::{
     membership::rows::{EPOCH_LENGTH, RowResponse},
@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// The age of a tombstone at its purge, in epochs. A load of a missing row therefore stays valid for a whole epoch.
 const TOMBSTONE_AGE: i64 = 2;
 
-pub(crate) async fn purge_periodically(connection: &Connection) -> Infallible {
+pub(crate) async fn purge_periodically(connection: &Connection) -> ! {
     loop {
         if let Err(failure) = purge(connection, EPOCH_LENGTH, TOMBSTONE_AGE).await {
             tracing::debug!(target: LOG, reason = %failure.error, "cannot purge the tombstones of rows; retrying");

@@ -86,7 +86,7 @@ impl Session<'_> {
         }
 
         // The range begins after the cursor, and ends with the greatest id that has the prefix.
-        let successor = query.after.as_ref().map(|id| format!("{id}\u{1}")).unwrap_or_default();
+        let successor = query.after.as_ref().map_or_default(|id| format!("{id}\u{1}"));
         let first = successor.as_str().max(query.prefix.as_str());
         let padding = char::MAX.to_string().repeat(ChildId::MAX_BYTES / char::MAX.len_utf8());
         let last = format!("{}{padding}", query.prefix);

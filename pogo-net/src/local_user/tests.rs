@@ -1,4 +1,4 @@
-use std::net::Ipv4Addr;
+use std::{assert_matches, net::Ipv4Addr};
 
 use pogo_core::{codec::Refusal, id::ClusterName};
 use tokio::net::{TcpListener, TcpSocket};
@@ -42,7 +42,7 @@ async fn connection() -> (TcpStream, TcpStream) {
 fn assert_admits_only_own_user(check: impl Fn(&UserCheck) -> Result<(), NotAdmitted>) {
     check(&own_user()).unwrap();
     let refusal = check(&other_user());
-    assert!(matches!(refusal, Err(NotAdmitted::OtherUser)), "{refusal:?}");
+    assert_matches!(refusal, Err(NotAdmitted::OtherUser));
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn closed_socket_is_neither_admitted_nor_taken_for_another_user() {
     for check in [own_user(), other_user()] {
         let local = accepted.local_addr().unwrap();
         for result in [check.check_tcp(&accepted), check.check_udp(local, from)] {
-            assert!(matches!(result, Err(NotAdmitted::Unknown(_))), "{result:?}");
+            assert_matches!(result, Err(NotAdmitted::Unknown(_)));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! History and triggers between real supervisors.
 
 use std::{
+    assert_matches,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -152,10 +153,7 @@ async fn temporary_schedule_fails_at_once() {
     let id = start(&member, "works", Restart::Temporary).await;
     member.wait_gone(&id, WITHIN).await.unwrap();
     let ending = member.ending(&id).await.unwrap();
-    assert!(
-        matches!(&ending, Some(Ending::Failed { reason }) if reason.contains("remove `restart`")),
-        "{ending:?}"
-    );
+    assert_matches!(&ending, Some(Ending::Failed { reason }) if reason.contains("remove `restart`"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -168,14 +168,6 @@ impl<L: Law> World<L> {
         self.see(&Fact::Asked { host, request, what, changes: vec![(child(), wanted)] })
     }
 
-    /// Makes member `a` respond to the pending request.
-    pub(super) fn answers(&mut self) -> Result<(), Violation> {
-        let host = name("a");
-        let request = RequestId::new(1);
-        let what = String::new();
-        self.see(&Fact::Replied { host, request, what })
-    }
-
     /// Gives every node this record and the owner `on`. A live child is also listed as running
     /// there.
     pub(super) fn all_know(&mut self, record: Option<(Stamp, bool)>, on: &str) {

@@ -26,7 +26,7 @@ pub(super) const INVARIANT: &str = "C6 invariants hold";
 /// The number of calls that a violation of linearizability lists.
 const CALLS_SHOWN: usize = 12;
 /// How far a plan can move a member's wall clock from the true time.
-const MAX_CLOCK_ERROR: Duration = Duration::from_secs(5 * 60);
+const MAX_CLOCK_ERROR: Duration = Duration::from_mins(5);
 /// A pending alarm is a violation if it is this late after the faults.
 pub(super) const ALARM_OVERDUE: Duration = Duration::from_secs(60);
 

@@ -264,7 +264,7 @@ impl<E: Entity> Workload for Entities<E> {
 
     fn decode(&self, json: &str) -> serde_json::Result<Contents> {
         let Checkpoint { state, alarm } = serde_json::from_str(json)?;
-        let mut contents = state.map(&self.contents).unwrap_or_default();
+        let mut contents = state.map_or_default(&self.contents);
         contents.alarms.extend(alarm.map(|it| (UNIX_EPOCH + Duration::from_millis(it), None)));
         Ok(contents)
     }

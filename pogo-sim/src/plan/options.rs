@@ -131,7 +131,7 @@ options! {
     /// Whether members use the product's restart policy, instead of one that fits a short plan. This overrides `patience`.
     default_restarts: bool = false, "default-restarts";
     /// How long the records of a stopped or finished child are kept.
-    retention: Duration = Duration::from_secs(24 * 60 * 60), "retention";
+    retention: Duration = Duration::from_hours(24), "retention";
     /// The time allowed for convergence after all faults have healed.
     settle: Duration = Duration::from_secs(60), "settle";
     /// How long the cluster must stay in steady state after it has converged.

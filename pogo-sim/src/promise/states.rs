@@ -59,7 +59,7 @@ impl States {
                 self.volatile.extend(self.acknowledged.is_empty().then_some(state));
             }
             UserEvent::Replaced(state) if !self.volatile.contains(&state) => {
-                _ = self.succeeded.insert(state)
+                _ = self.succeeded.insert(state);
             }
             _ => {}
         }

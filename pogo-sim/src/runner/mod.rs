@@ -276,7 +276,7 @@ fn work(
 ) {
     loop {
         let take = |seed: u64| (seed < settings.seeds.end).then(|| seed + 1);
-        let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
+        let Ok(seed) = next.try_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
             return;
         };
         let began = (settings.cpu)();

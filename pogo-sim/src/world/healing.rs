@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A pause duration longer than any simulation.
-const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 3_600);
+const FOR_EVER: Duration = Duration::from_hours(365 * 24);
 
 impl World {
     pub(crate) fn heal_all(&mut self) {

@@ -169,8 +169,7 @@ impl World {
                 self.renew_real(&host);
             }
             if has_work {
-                for input in self.real(&host).map(|real| real.take_inputs(now)).unwrap_or_default()
-                {
+                for input in self.real(&host).map_or_default(|real| real.take_inputs(now)) {
                     self.take_input(&host, input);
                 }
                 self.serve_handles(&host);

@@ -25,7 +25,11 @@ pub(crate) fn result_lists_each_child_as_moved() {
         });
         let (moved, stopped, left_behind) = result.unwrap();
 
-        assert_eq!(moved.iter().map(|id| id.as_str()).collect::<BTreeSet<_>>(), held, "{backend}");
+        assert_eq!(
+            moved.iter().map(pogo_core::id::ChildId::as_str).collect::<BTreeSet<_>>(),
+            held,
+            "{backend}"
+        );
         assert!(!held.is_empty() && stopped.is_empty() && left_behind.is_empty(), "{backend}");
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn survivor_receives_the_state_of_its_duplicate() {
     for (_, fact) in events(&split("hub", "", |_| String::new())) {
         match fact {
             Fact::Exited { child, exported: Some(state), .. } => {
-                _ = exported.insert((child.clone(), *state))
+                _ = exported.insert((child.clone(), *state));
             }
             Fact::Absorbed { child, state, .. } => _ = absorbed.insert((child.clone(), *state)),
             _ => {}

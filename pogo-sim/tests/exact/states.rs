@@ -49,7 +49,7 @@ fn starts_after_checkpoints(plan: &str, id: &str, from: u64) -> Vec<(Option<u64>
         match fact {
             Fact::Seen { event: UserEvent::Acknowledged(state), .. } => acknowledged = Some(*state),
             Fact::Started(start) => {
-                starts.extend(acknowledged.map(|state| (start.inherited, state)))
+                starts.extend(acknowledged.map(|state| (start.inherited, state)));
             }
             _ => {}
         }

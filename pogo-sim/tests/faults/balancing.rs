@@ -105,7 +105,7 @@ fn groups_start_in_place_and_spread_over_new_members() {
         // The children are spread over members, kept together, and spread over three zones.
         let used = |children: std::ops::Range<u8>, places| {
             let member = |child| outcome.running[format!("c{child}").as_str()].as_str();
-            let place = |child| member(child)[1..].parse::<u8>().unwrap() % places;
+            let place = |child| member(child).split_at(1).1.parse::<u8>().unwrap() % places;
             children.map(place).collect::<BTreeSet<_>>().len()
         };
         assert_eq!([used(0..4, 5), used(4..7, 5), used(7..10, 3)], [4, 1, 3], "{backend}");

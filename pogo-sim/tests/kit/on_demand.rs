@@ -11,7 +11,7 @@ use pogo_core::{
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 const ID: &str = "session/a";
 /// A session with this value expires before it becomes idle.
 const BRIEF: &str = "brief";

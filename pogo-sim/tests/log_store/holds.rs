@@ -1,6 +1,6 @@
 //! A session with a hold finds itself on a server that may have lost writes (R50).
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use futures_util::{FutureExt, StreamExt};
 use pogo_core::{
@@ -120,7 +120,7 @@ async fn late_reply_of_a_former_server_confirms_no_counter() {
 
     server.state().route(MEMBER).reply_delay = SECOND;
     let (outcome, ()) = tokio::join!(holds.raise(1), failover);
-    assert!(matches!(outcome, Err(MembershipError::Ambiguous { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(MembershipError::Ambiguous { .. }));
 }
 
 #[tokio::test(start_paused = true)]

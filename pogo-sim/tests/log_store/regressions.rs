@@ -1,6 +1,6 @@
 //! Orders of events that random runs reach only rarely.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
 use futures_util::{FutureExt, StreamExt};
 use pogo_core::{
@@ -135,7 +135,7 @@ async fn late_reply_of_a_former_server_grants_no_claim() {
 
     server.state().route(MEMBER).reply_delay = SECOND;
     let (outcome, ()) = tokio::join!(claims.acquire(&keys), failover);
-    assert!(matches!(outcome, Err(MembershipError::Ambiguous { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(MembershipError::Ambiguous { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,8 +154,5 @@ async fn status_is_restored_after_an_ambiguous_change() {
     presence.set_status(MemberStatus::Active).await.unwrap();
     pass(SECOND).await;
     let last = fixture.events().pop();
-    assert!(
-        matches!(&last, Some(Event::MemberUp(info)) if info.status == MemberStatus::Active),
-        "{last:?}"
-    );
+    assert_matches!(&last, Some(Event::MemberUp(info)) if info.status == MemberStatus::Active);
 }

@@ -7,7 +7,7 @@
 mod allowances;
 
 use std::{
-    fs,
+    assert_matches, fs,
     path::{Path, PathBuf},
     sync::Mutex,
     thread,
@@ -138,10 +138,7 @@ fn member_that_missed_a_collection_inherits_the_new_state() {
         .trace
         .iter()
         .rfind(|(_, it)| matches!(it, Fact::Started(it) if it.child.as_str() == "c0"));
-    assert!(
-        matches!(last, Some((_, Fact::Started(it))) if it.host.as_str() == "m1" && it.inherited.is_some()),
-        "{last:?}"
-    );
+    assert_matches!(last, Some((_, Fact::Started(it))) if it.host.as_str() == "m1" && it.inherited.is_some());
 }
 
 #[test]

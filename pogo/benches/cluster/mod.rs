@@ -19,7 +19,7 @@ pub(crate) fn member_urls(scheme: &str, url: &str) -> Outcome<[String; 3]> {
         "libp2p" => "bootstrap",
         _ => return Ok([url; 3].map(str::to_owned)),
     };
-    let query = url.split_once('?').map(|(_, query)| format!("&{query}")).unwrap_or_default();
+    let query = url.split_once('?').map_or_default(|(_, query)| format!("&{query}"));
     let bind = || std::net::TcpListener::bind("127.0.0.1:0");
     let a = bind()?;
     let b = bind()?;

@@ -1,6 +1,6 @@
 //! Tests children under tokio's paused clock, which advances whenever the runtime is idle.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use pogo::{
     Args, ChildInfo, ChildSpec, Exclusivity, Status, Stopped,
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::WITHIN;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 fn spec(name: &str) -> ChildSpec {
     let id = name.parse().unwrap();
@@ -54,7 +54,7 @@ async fn wait_times_out_in_real_time_while_the_clock_is_paused() {
     let id = "nobody".parse().unwrap();
     let before = Instant::now();
     let error = member.wait_running(&id, Duration::from_millis(20)).await.unwrap_err();
-    assert!(matches!(error, WaitError::Timeout { last: None, .. }), "{error:?}");
+    assert_matches!(error, WaitError::Timeout { last: None, .. });
     assert_eq!(before.elapsed(), Duration::ZERO, "the paused clock should not advance");
 }
 

@@ -6,7 +6,6 @@
 //! * `--real`: measure only supervisors with real tasks on `memory://`.
 //! * `--wide`: measure one node among 1,000 members instead.
 //! * `--json`: print one JSON object per line.
-#![expect(clippy::print_stdout, reason = "a table is what it is for")]
 
 mod large_cluster;
 mod results;

@@ -47,7 +47,6 @@ where
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "the test reads what it prints")]
 fn print(output: &Output<impl Serialize>) -> io::Result<()> {
     println!("{}", serde_json::to_string(output)?);
     Ok(())

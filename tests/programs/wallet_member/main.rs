@@ -1,5 +1,4 @@
 //! A member process that hosts wallets, and drains on SIGTERM. Its argument is the backend URL.
-#![expect(clippy::print_stdout, reason = "the test reads what it prints")]
 
 mod wallet;
 

@@ -1,12 +1,6 @@
 //! Fixtures that the tests of all crates share, and settings from `scripts/test.sh`.
 
-#![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::missing_panics_doc,
-    clippy::panic,
-    reason = "a fixture fails its test by panicking"
-)]
+#![expect(clippy::missing_panics_doc, reason = "a fixture fails its test by panicking")]
 
 #[cfg(all(feature = "network", target_os = "linux"))]
 pub mod lan;
@@ -80,7 +74,6 @@ pub fn seeds_or(default: impl Iterator<Item = u64>) -> Vec<u64> {
 /// # Panics
 /// Panics in the benchmark if `measured` reaches `limit`.
 #[track_caller]
-#[expect(clippy::print_stdout, reason = "the benchmark collects these lines")]
 pub fn record_latency(what: &str, measured: Duration, limit: Duration) {
     println!("latency: {what}: {measured:.1?} (limit {limit:?})");
     if is_enabled("POGO_LATENCY") {

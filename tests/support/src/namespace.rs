@@ -115,7 +115,7 @@ impl Namespace {
 
     /// Silently drops packets from `peer`, optionally for one protocol, until the guard is dropped.
     pub fn drop_packets_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> FirewallRule {
-        let protocol = protocol.map(|it| format!("-p {it}")).unwrap_or_default();
+        let protocol = protocol.map_or_default(|it| format!("-p {it}"));
         self.firewall(&format!("INPUT -s {peer} {protocol} -j DROP"))
     }
 }

@@ -86,7 +86,7 @@ impl ByteBudget {
             Self::ALL => None,
             left => Some(left.checked_sub(count).unwrap_or(Self::ALL)),
         };
-        let taken = self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, rest);
+        let taken = self.0.try_update(Ordering::AcqRel, Ordering::Acquire, rest);
         taken.map_or(true, |left| left >= count)
     }
 }

@@ -2,7 +2,7 @@
 
 mod starting;
 
-use std::{fmt::Debug, time::Duration};
+use std::{assert_matches, fmt::Debug, time::Duration};
 
 use futures_util::FutureExt;
 use pogo::{
@@ -194,10 +194,7 @@ async fn oversized_args_and_labels_are_refused_and_change_nothing() {
     fixture
         .refuses(&many, |refusal| {
             let error = spec_error(refusal)?;
-            assert!(
-                matches!(error, SpecError::TooManyLabels { count: 17, max: 16, .. }),
-                "{error:?}"
-            );
+            assert_matches!(error, SpecError::TooManyLabels { count: 17, max: 16, .. });
             Ok(())
         })
         .await;
@@ -283,10 +280,10 @@ async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
     let twice = [steady("x"), steady("x"), bad.clone()];
     let outcomes = fixture.member().start_children(twice.clone(), Batch::AllOrNothing).await;
     let [first, second, third] = outcomes.try_into().expect("one outcome per spec");
-    assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
+    assert_matches!(first, Err(StartChildError::RefusedTogether { .. }));
     let is_twice = |it: &StartChildError| matches!(it, StartChildError::Duplicate { id } if *id == twice[0].id);
     assert!(second.as_ref().is_err_and(is_twice), "{second:?}");
-    assert!(matches!(third, Err(StartChildError::Spec(SpecError::Id(_)))), "{third:?}");
+    assert_matches!(third, Err(StartChildError::Spec(SpecError::Id(_))));
     fixture.assert_unchanged().await;
 
     // A conflict with an existing child also rejects the whole batch.
@@ -294,8 +291,8 @@ async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
         .member()
         .start_children([steady("x"), steady_with("present", 9)], Batch::AllOrNothing);
     let [first, second] = outcomes.await.try_into().expect("one outcome per spec");
-    assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
-    assert!(matches!(second, Err(StartChildError::Conflict { .. })), "{second:?}");
+    assert_matches!(first, Err(StartChildError::RefusedTogether { .. }));
+    assert_matches!(second, Err(StartChildError::Conflict { .. }));
     eventually("the cluster state is unchanged", async || {
         let now = cluster_state(fixture.member()).await;
         if now == fixture.before { Ok(()) } else { Err(now) }
@@ -305,8 +302,8 @@ async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
     let outcomes = fixture.member().start_children(twice, Batch::EachAlone).await;
     let [first, second, third] = outcomes.try_into().expect("one outcome per spec");
     assert_eq!(first.expect("the first spec should be accepted"), Started::Accepted);
-    assert!(matches!(second, Err(StartChildError::Duplicate { .. })), "{second:?}");
-    assert!(matches!(third, Err(StartChildError::Spec(_))), "{third:?}");
+    assert_matches!(second, Err(StartChildError::Duplicate { .. }));
+    assert_matches!(third, Err(StartChildError::Spec(_)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

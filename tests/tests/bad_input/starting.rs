@@ -1,6 +1,6 @@
 //! Tests that invalid settings prevent a supervisor from starting and have no side effects.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use futures_util::FutureExt;
 use pogo::{
@@ -55,7 +55,7 @@ async fn invalid_backend_urls_are_rejected_with_the_valid_options() {
         assert!(of_name || url.contains('%'), "{url}: {error:?}");
     }
     let (error, _) = not_started(Supervisor::builder("tests").name("a")).await;
-    assert!(matches!(error, StartError::NoBackend), "{error:?}");
+    assert_matches!(error, StartError::NoBackend);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,7 +110,7 @@ async fn rejects_invalid_strings(cluster: &Cluster) {
     let many = (0..17).fold(good(), |builder, n| builder.label(format!("l{n}"), ""));
     for builder in [many, good().label(&long, ""), good().label("k", &long), good().label("", "")] {
         let (error, _) = not_started(builder).await;
-        assert!(matches!(error, StartError::Labels(_)), "{error:?}");
+        assert_matches!(error, StartError::Labels(_));
     }
 }
 
@@ -128,10 +128,7 @@ async fn refuses_values(cluster: &Cluster) {
         (good().sync_interval(Duration::ZERO), "sync_interval"),
     ] {
         let (error, _) = not_started(builder).await;
-        assert!(
-            matches!(error, StartError::Setting { setting, .. } if setting == name),
-            "{error:?}"
-        );
+        assert_matches!(error, StartError::Setting { setting, .. } if setting == name);
     }
     let bad_child = steady("bad").label("", "");
     let (error, _) = not_started(good().children([steady("fine"), bad_child.clone()])).await;
@@ -222,5 +219,5 @@ async fn strict_mode_is_rejected_if_the_backend_has_no_claims() {
 fn start_outside_a_runtime_is_refused() {
     let builder = Supervisor::builder("tests").name("a").backend("memory://no-runtime");
     let outcome = builder.start().now_or_never();
-    assert!(matches!(outcome, Some(Err(StartError::NoRuntime))), "{outcome:?}");
+    assert_matches!(outcome, Some(Err(StartError::NoRuntime)));
 }

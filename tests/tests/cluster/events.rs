@@ -1,5 +1,7 @@
 //! Reading a member's stream of events.
 
+use std::assert_matches;
+
 use pogo::{
     Supervisor,
     monitor::{Event, EventItem, Events},
@@ -12,7 +14,7 @@ use super::WITHIN;
 pub(crate) async fn listen(member: &Supervisor) -> Events {
     let mut events = member.events();
     let first = timeout(WITHIN, events.next()).await.expect("timed out waiting for the snapshot");
-    assert!(matches!(first, Some(EventItem::Snapshot(_))), "{first:?}");
+    assert_matches!(first, Some(EventItem::Snapshot(_)));
     events
 }
 

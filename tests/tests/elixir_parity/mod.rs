@@ -4,7 +4,7 @@
 
 mod chaos;
 
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use futures_util::future::join_all;
 use pogo::{
@@ -51,7 +51,7 @@ async fn t01_same_spec_started_on_two_members_runs_once_with_deterministic_place
             tokio::join!(a.start_child(spec.clone()), b.start_child(spec.clone()));
         for asked in [asked_a, asked_b] {
             let asked = asked.expect("both starts should succeed");
-            assert!(matches!(asked, Started::Accepted | Started::AlreadyPresent(_)), "{asked:?}");
+            assert_matches!(asked, Started::Accepted | Started::AlreadyPresent(_));
         }
         cluster.settled(&[&a, &b], std::slice::from_ref(&spec.id)).await;
         assert_eq!(cluster.ledger.all().len(), 1, "the child should start only once");

@@ -98,7 +98,7 @@ async fn dump_has_the_records_of_one_instant_or_fails(store: Store) {
         Store::Etcd => (before, "compacted"),
         Store::Redis | Store::Postgres => (after, "trimmed"),
     };
-    assert!(dumped == expected);
+    assert_eq!(dumped, expected);
 
     let dump = Dump::begin(&member).await;
     for hlc in [3, 4] {
@@ -134,7 +134,7 @@ async fn rereads_are_bounded(store: Store) {
     write(&member, scanned.clone(), 2, 100).await;
     expected.extend(write(&member, scanned, 3, 500_000).await);
     let dump = dump.finish(&member).await.unwrap();
-    assert!(dump.records == expected);
+    assert_eq!(dump.records, expected);
     assert!(dump.most_bytes < 5_000_000, "{}", dump.most_bytes);
 }
 

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     future::{pending, ready},
     sync::{Arc, Mutex},
     time::Duration,
@@ -39,7 +38,7 @@ impl Order {
         cx.effect(Self::charge, ()).then(Self::charged, ());
     }
 
-    async fn charge(attempts: &Attempts, (): (), id: EffectId) -> Result<(), Infallible> {
+    async fn charge(attempts: &Attempts, (): (), id: EffectId) -> Result<(), !> {
         attempts.lock().unwrap().push(id);
         timeout(EFFECT_TIME, pending::<()>()).await.unwrap_err();
         Ok(())

@@ -85,8 +85,8 @@ impl Jobs {
     async fn run(self, cx: ChildContext<ScheduleState>) -> Exit {
         let Self { clock_started, ran } = self;
         let clock = move || {
-            let elapsed = clock_started.get().map(Instant::elapsed).unwrap_or_default();
-            UNIX_EPOCH + Duration::from_secs(1_800_000_000) + elapsed.min(Duration::from_secs(1))
+            let elapsed = clock_started.get().map_or_default(Instant::elapsed);
+            UNIX_EPOCH + Duration::from_hours(500_000) + elapsed.min(Duration::from_secs(1))
         };
         let schedule = Schedule::new("* * * * * *")?.clock(clock);
         let job = |_| {

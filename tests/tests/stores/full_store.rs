@@ -1,6 +1,6 @@
 //! Tests a filling store, and a full one, which rejects writes but still serves reads and renews leases.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use futures_util::future::join_all;
 use pogo::{
@@ -165,10 +165,7 @@ async fn available_child_fails_over_with_its_checkpoint_on_a_full_store(store: S
     // The other stores still accept status reports, so no write of this member has been refused.
     if store == Store::Etcd {
         let health = health(&birch).await;
-        assert!(
-            matches!(&health, Health::Degraded { reason } if reason.contains(cause(store))),
-            "{health:?}"
-        );
+        assert_matches!(&health, Health::Degraded { reason } if reason.contains(cause(store)));
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
 
 const NAMES: [&str; 2] = ["ash", "birch"];
 const BACK_WITHIN: Duration = Duration::from_secs(45);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Sets the epoch as if the store had been created a day ago.
 async fn begin_yesterday(store: Store, url: &str) {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{check, outside};
 
 // The recipe begins.
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[derive(Default, Serialize, Deserialize)]
 struct Cart {

@@ -8,7 +8,7 @@ use pogo_sim::kit::{Entities, FaultTest};
 use super::check;
 
 // The recipe begins.
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Trial {

@@ -82,7 +82,7 @@ fn endpoint(url: &str, is_base: bool) -> Result<(String, String), &'static str> 
     }
     let host = authority.host();
     let port = if authority.as_str() == host { 80 } else { url.port_u16().ok_or(MALFORMED)? };
-    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = url.query().map_or_default(|query| format!("?{query}"));
     let (path, suffix) =
         if is_base { (url.path().trim_end_matches('/'), "/v1/metrics") } else { (url.path(), "") };
     Ok((format!("{host}:{port}"), format!("{path}{suffix}{query}")))

@@ -262,7 +262,7 @@ impl Deploy<'_> {
     }
 
     fn role(&self, id: &ChildId) -> Role {
-        self.specs.get(id).copied().map(Role::of).unwrap_or_default()
+        self.specs.get(id).copied().map_or_default(Role::of)
     }
 
     /// Lists the children before a change, unless another command has taken over.

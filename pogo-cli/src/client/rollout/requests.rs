@@ -91,7 +91,7 @@ impl Cluster<'_> {
     }
 
     async fn post_apply(&self, query: &str, body: Vec<u8>) -> Result<Report, ClientError> {
-        let set = self.set.map(|name| format!("&set={}", segment(name))).unwrap_or_default();
+        let set = self.set.map_or_default(|name| format!("&set={}", segment(name)));
         let path = format!("/v1/apply?{query}{set}");
         self.client.agent.request(Method::POST, &path, Some(body.into())).await
     }

@@ -381,6 +381,8 @@ pub(crate) fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -445,7 +447,7 @@ mod tests {
             after(&json!([{"status": Status::Starting}, paused])),
             observed_by(proven(), &json!([{"unhealthy": "timed out"}, paused])),
         ] {
-            assert!(matches!(condition, Condition::Failed(_)), "{condition:?}");
+            assert_matches!(condition, Condition::Failed(_));
         }
     }
 

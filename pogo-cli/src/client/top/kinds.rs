@@ -189,8 +189,8 @@ fn lines_of(kind: &KindSummary) -> Vec<KindLine> {
             rate(handler.per_second),
             rate(handler.errors_per_second),
             rate(handler.rejections_per_second),
-            handler.p50_ms.map(time).unwrap_or_default(),
-            handler.p99_ms.map(time).unwrap_or_default(),
+            handler.p50_ms.map_or_default(time),
+            handler.p99_ms.map_or_default(time),
         ];
         // A failing handler matters more than a busy one.
         KindLine { texts, rank: if handler.errors_per_second > 0.0 { 1 } else { busier + 2 } }

@@ -83,7 +83,7 @@ async fn follow(
                     let error = "lost the connection to the agent: restart it or use another with --http";
                     return Err(ClientError::Ended(error.to_owned()));
                 };
-                let lines = frame.data_ref().map(|data| lines.take(data)).unwrap_or_default();
+                let lines = frame.data_ref().map_or_default(|data| lines.take(data));
                 let events = lines.iter().filter_map(|line| line.strip_prefix("data:"));
                 events.fold(false, |has_changed, event| view.take(event) | has_changed)
             }

@@ -94,7 +94,7 @@ fn children() -> Vec<ProcessInfo> {
 /// Returns true if the process is in [`PREEXISTING`]. Compares start times too, because process ids
 /// are reused.
 fn is_preexisting(process: &ProcessInfo) -> bool {
-    let known = PREEXISTING.get().map(Vec::as_slice).unwrap_or_default();
+    let known = PREEXISTING.get().map_or_default(Vec::as_slice);
     known.iter().any(|it| (it.id, it.start_time) == (process.id, process.start_time))
 }
 

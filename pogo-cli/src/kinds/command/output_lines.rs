@@ -184,7 +184,7 @@ mod tests {
         let (mut program, pipe) = duplex(64);
         let mut reader = LineReader::new(pipe);
         let mut parts = Vec::new();
-        for byte in STYLED.bytes().chain([b'\n']) {
+        for byte in STYLED.bytes().chain(*b"\n") {
             program.write_u8(byte).await.unwrap();
             parts.extend(timeout(2 * PARTIAL_LINE_DELAY, reader.next_line()).await.ok().flatten());
         }

@@ -255,7 +255,7 @@ impl Printer {
         }
         let mut out = io::stdout().lock();
         for (what, pick) in [("median", median as fn(&[f64]) -> Option<f64>), ("worst", worst)] {
-            let results = self.trials.first().map(|trial| trial.results.all()).unwrap_or_default();
+            let results = self.trials.first().map_or_default(|trial| trial.results.all());
             let cells = results.into_iter().map(|(name, _)| {
                 let found = pick(&self.column(name)).map(|number| number.to_string());
                 (name.len(), found.unwrap_or_default())

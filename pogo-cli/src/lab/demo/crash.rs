@@ -234,7 +234,7 @@ impl Presence for SessionProxy {
     }
 
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
-        self.presence().map(|presence| presence.contacts()).unwrap_or_default()
+        self.presence().map_or_default(|presence| presence.contacts())
     }
 
     fn probe_all(&self, on: bool) {
@@ -343,7 +343,7 @@ impl SharedRecords for SessionProxy {
 
     fn generations(&self) -> Vec<u64> {
         let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-        handles.as_ref().map(|handles| handles.records.generations()).unwrap_or_default()
+        handles.as_ref().map_or_default(|handles| handles.records.generations())
     }
 }
 

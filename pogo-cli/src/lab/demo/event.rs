@@ -189,11 +189,7 @@ impl fmt::Display for Event {
             Self::Ready(ready) => write!(
                 f,
                 "{}ready: {} of {} on {} using {} after {}",
-                ready
-                    .dashboard
-                    .as_ref()
-                    .map(|it| format!("dashboard at {it} - "))
-                    .unwrap_or_default(),
+                ready.dashboard.as_ref().map_or_default(|it| format!("dashboard at {it} - ")),
                 count(ready.children, "child", "children"),
                 count(ready.services, "service", "services"),
                 count(ready.nodes, "member", "members"),

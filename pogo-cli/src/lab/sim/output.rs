@@ -202,7 +202,7 @@ fn violation_text(report: &Report) -> String {
             child.unwrap_or_default()
         );
     }
-    let commit = build.commit.map(|commit| format!(", commit {commit}")).unwrap_or_default();
+    let commit = build.commit.map_or_default(|commit| format!(", commit {commit}"));
     let history: Vec<String> =
         shown.history().iter().map(|(at, fact)| format!("{at:?} {fact:?}")).collect();
     let size = match report.shrunk {

@@ -146,7 +146,7 @@ impl World {
     /// Replaces the server with a replica that lacks the latest writes.
     pub(super) fn roll_back(&mut self, lost: Duration) {
         self.history.retain(|(at, _)| *at + lost <= self.now);
-        self.sessions = self.history.last().map(|(_, it)| it.clone()).unwrap_or_default();
+        self.sessions = self.history.last().map_or_default(|(_, it)| it.clone());
         self.sessions.values_mut().for_each(|(_, expiry)| *expiry = self.now + self.ttl);
         self.server += 1;
     }

@@ -352,7 +352,7 @@ impl World {
         self.retained |= loser.as_ref().map_or(0, bits);
         if is_complete {
             // The lowest bit is the run's latest checkpoint.
-            self.acknowledged |= state & state.wrapping_neg();
+            self.acknowledged |= state.isolate_lowest_one();
         } else {
             self.write(at, 0);
         }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::{
     id::FencingToken,
@@ -134,7 +136,7 @@ fn isolated_holder_stores_no_state_even_after_its_claim_has_expired() {
     for seconds in [0, 60] {
         fixture.pass(Duration::from_secs(seconds));
         let answer = fixture.ask(a, &MembershipRequest::Put(vec![put.clone()]));
-        assert!(matches!(answer, Answer::Failed(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Failed(_));
     }
 }
 

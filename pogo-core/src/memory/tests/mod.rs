@@ -10,6 +10,7 @@ mod sessions;
 mod store_failures;
 
 use std::{
+    assert_matches,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -132,7 +133,7 @@ impl Fixture {
 
     pub(super) fn publish(&mut self, session: SessionId, batch: Vec<OwnedUpdate>) {
         let answer = self.ask(session, &MembershipRequest::Publish(batch));
-        assert!(matches!(answer, Answer::Done), "{answer:?}");
+        assert_matches!(answer, Answer::Done);
     }
 
     /// Returns all of the session's due events.

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::{id::Incarnation, membership::MemberStatus, memory::Crash};
 
@@ -62,7 +64,7 @@ fn name_of_a_live_member_is_taken_or_suffixed() {
     let mut fixture = Fixture::new();
     fixture.enter("a", 1);
     let refused = fixture.try_join(&exactly("a"), 2);
-    assert!(matches!(refused, Err(MembershipError::NameTaken { .. })), "{refused:?}");
+    assert_matches!(refused, Err(MembershipError::NameTaken { .. }));
     let choice = NameChoice::Suffixed(name("a"));
     let mut taken = |number| fixture.try_join(&choice, number).unwrap();
     assert_eq!(taken(2).1.name, name("a-2"));
@@ -78,7 +80,7 @@ fn suffix_that_makes_a_name_too_long_is_refused() {
     let long = "a".repeat(MemberName::MAX_BYTES);
     fixture.enter(&long, 1);
     let refused = fixture.try_join(&NameChoice::Suffixed(name(&long)), 2);
-    assert!(matches!(refused, Err(MembershipError::Name(_))), "{refused:?}");
+    assert_matches!(refused, Err(MembershipError::Name(_)));
 }
 
 #[test]
@@ -165,7 +167,7 @@ fn evicted_is_the_last_event_and_requests_fail() {
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
     fixture.hub.evict(fixture.now, &name("b"));
     let answer = fixture.ask(b, &MembershipRequest::Get(vec![]));
-    assert!(matches!(answer, Answer::Failed(MembershipError::SessionEnded)), "{answer:?}");
+    assert_matches!(answer, Answer::Failed(MembershipError::SessionEnded));
     fixture.put(a, "spec/y", record(2, 1, Some("y")));
     assert_eq!(fixture.events(b), [Event::Evicted]);
     assert_eq!(member_changes(&fixture.events(a)), ["-b Failed"]);

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::{membership::Health, memory::Crash};
 
@@ -129,7 +131,7 @@ fn outage_delays_events_and_evicts_no_member() {
     fixture.hub.set_outage(fixture.now, true);
     assert!(is_unavailable(&fixture.ask(a, &MembershipRequest::Get(vec![]))));
     let refused = fixture.try_join(&NameChoice::Exactly(name("a")), 9);
-    assert!(matches!(refused, Err(MembershipError::Unavailable { .. })), "{refused:?}");
+    assert_matches!(refused, Err(MembershipError::Unavailable { .. }));
     let events = fixture.events(b);
     assert_eq!((events.len(), health(&events)), (1, vec![false]));
     fixture.pass(Duration::from_secs(60));
@@ -202,7 +204,7 @@ fn long_isolated_member_learns_of_its_eviction_on_reconnect() {
     assert_eq!(health(&fixture.events(b)), [false]);
     assert!(is_unavailable(&fixture.ask(b, &MembershipRequest::Get(vec![]))));
     let refused = fixture.try_join(&NameChoice::Exactly(name("b")), 2);
-    assert!(matches!(refused, Err(MembershipError::Unavailable { .. })), "{refused:?}");
+    assert_matches!(refused, Err(MembershipError::Unavailable { .. }));
     fixture.hub.set_member_outage(fixture.now, &name("b"), false);
     assert_eq!(fixture.events(b), [Event::Evicted]);
     fixture.join("b", 2);

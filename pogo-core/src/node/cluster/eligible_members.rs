@@ -125,7 +125,7 @@ impl Pools {
     /// pools.
     pub(in crate::node) fn learn(&mut self, boot: BootId, members: &Members) -> BTreeSet<Kind> {
         let member = members.get(boot);
-        let kinds = member.map(|member| self.allowed.extend(&member.allowed)).unwrap_or_default();
+        let kinds = member.map_or_default(|member| self.allowed.extend(&member.allowed));
         // If an example's value is now listed, it no longer represents the unlisted values.
         self.index.retain(|key, id| {
             let pool = self.all.get(id.place()).filter(|pool| kinds.contains(&pool.example.kind));

@@ -199,7 +199,7 @@ impl Member {
             pogo_version: record.and_then(|it| it.pogo.clone()),
             address: None,
             http,
-            features: record.map(|it| it.features.clone()).unwrap_or_default(),
+            features: record.map_or_default(|it| it.features.clone()),
         }
     }
 }

@@ -172,7 +172,7 @@ impl Inspect<'_> {
     /// Returns whether the record `state` has the state of a child that is not known to have been stopped.
     pub(crate) fn is_live_state(self, id: &ChildId, state: &Record) -> bool {
         let child = self.node().children.get(id);
-        let life = child.map(Child::life).unwrap_or_default();
+        let life = child.map_or_default(Child::life);
         !child.and_then(Child::desired).is_some_and(Desired::is_pruned)
             && Entry::read(state)
                 .is_some_and(|it| it.has_state() && !life.excludes(it.history.life))

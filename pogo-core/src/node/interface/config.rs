@@ -140,7 +140,7 @@ impl Default for Config {
             handover_timeout: Duration::from_secs(10),
             view_settle: None,
             request_timeout: Duration::from_secs(5),
-            retention: Duration::from_secs(24 * 60 * 60),
+            retention: Duration::from_hours(24),
             idle_state_budget: 64_000_000,
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),

@@ -153,7 +153,7 @@ fn value_of(
     let head = known.and_then(Desired::value);
     let restarts_asked = head.as_ref().map_or(0, |it| it.restarts_asked);
     let mut next = SpecRecord {
-        generation: head.as_ref().map(|it| it.generation).unwrap_or_default().next(),
+        generation: head.as_ref().map_or_default(|it| it.generation).next(),
         restarts_asked: restarts_asked + u64::from(put == Put::Restart),
         over: known.map(|it| it.version),
         prior_grace: writer.prior_grace,

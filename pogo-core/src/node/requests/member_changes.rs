@@ -74,7 +74,7 @@ impl Node {
     pub(in crate::node) fn put_member_change(&mut self, request: RequestId) {
         let Some(change) = self.requests.members.get(&request).cloned() else { return };
         let known = self.session.member_records.get(&change.name);
-        let mut value: MemberRecord = known.map(|(_, value)| value.clone()).unwrap_or_default();
+        let mut value: MemberRecord = known.map_or_default(|(_, value)| value.clone());
         match change.action {
             MemberAction::Cordon => value.cordoned = true,
             MemberAction::Uncordon => {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long a lost member is remembered. Equal to the longest tombstone retention (R19).
-const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// The members that are gone.
 #[derive(Debug, Clone, Default, Hash)]

@@ -1,5 +1,7 @@
 //! Client requests (R3, R20, R26, L6).
 
+use std::assert_matches;
+
 use super::*;
 use crate::{
     membership::MembershipError,
@@ -119,7 +121,7 @@ fn strict_child_without_claims_is_refused() {
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::Synced);
     let refused = solo.start(spec("x").exclusivity(Exclusivity::Strict));
-    assert!(matches!(refused, Err(StartChildError::Unsupported { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StartChildError::Unsupported { .. }));
     assert!(solo.puts.is_empty());
 }
 
@@ -303,7 +305,7 @@ fn termination_of_an_unknown_id_writes_a_tombstone_if_a_member_is_unreachable() 
     solo.get_error = Some(MembershipError::Unavailable { backend: "test", reason });
     solo.request(Request::Terminate(id("x")));
     let Some((_, Reply::Terminated(outcome))) = solo.replies.last() else { panic!("no reply") };
-    assert!(matches!(outcome, Ok(Terminated::Accepted)), "{outcome:?}");
+    assert_matches!(outcome, Ok(Terminated::Accepted));
     let put = solo.puts.last().expect("no write");
     assert_eq!((put.key.as_str(), &put.record.value), ("spec/x", &None));
     assert!(put.record.stamp.version.hlc >= solo.now.wall.as_millis());
@@ -340,7 +342,7 @@ fn possibly_applied_write_is_not_reported_as_refused() {
     solo.advance(Config::default().request_timeout);
     let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!() };
     let Err(StartChildError::Request(error)) = &results[0] else { panic!("{results:?}") };
-    assert!(matches!(error, RequestError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, RequestError::Unknown { .. });
 }
 
 /// The session that detects the data loss ends before the record is written back (R15).

@@ -73,7 +73,7 @@ impl Node {
 
     /// Removes a live member's rejections that are absent from a snapshot.
     pub(super) fn sweep_rejections(&mut self, boot: BootId, gone: &Gone) {
-        for id in self.members.get(boot).map(|it| it.rejected.clone()).unwrap_or_default() {
+        for id in self.members.get(boot).map_or_default(|it| it.rejected.clone()) {
             if gone.owned(boot, &OwnedKey::Rejection(id.clone()).to_key()) {
                 self.set_rejection(&id, boot, None);
             }

@@ -158,7 +158,7 @@ impl Node {
         // The record's writer deletes the state too, because the owner may have crashed.
         let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
-        let life = child.map(Child::life).unwrap_or_default();
+        let life = child.map_or_default(Child::life);
         let was_idle = child.is_some_and(|child| {
             child.suspension() == Some(Suspension::Idle) && !child.is_reported()
         });

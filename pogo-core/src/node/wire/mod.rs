@@ -289,23 +289,24 @@ impl Report {
     pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
-        let report = Vec::from(report);
+        let mut report = Vec::from(report);
         let head = (more, more.stop.is_open_ended(), more.offer);
-        let bytes = if more.successive_failures > 0 {
+        let appended = if more.successive_failures > 0 {
             let failures = (more.are_failures_inherited, more.successive_failures);
-            postcard::to_extend(&(head, &more.unhealthy, more.stop, failures), report)
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, failures), &mut report)
         } else if more.are_failures_inherited {
-            postcard::to_extend(&(head, &more.unhealthy, more.stop, true), report)
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, true), &mut report)
         } else if more.stop != PendingStop::default() {
-            postcard::to_extend(&(head, &more.unhealthy, more.stop), report)
+            postcard::to_extend(&(head, &more.unhealthy, more.stop), &mut report)
         } else if more.unhealthy.is_some() {
-            postcard::to_extend(&(head, &more.unhealthy), report)
+            postcard::to_extend(&(head, &more.unhealthy), &mut report)
         } else if more.offer.is_some() {
-            postcard::to_extend(&head, report)
+            postcard::to_extend(&head, &mut report)
         } else {
-            postcard::to_extend(more, report)
+            postcard::to_extend(more, &mut report)
         };
-        bytes.map(Bytes::from).map_err(|e| RecordError::Bytes(e.to_string()))
+        appended.map_err(|e| RecordError::Bytes(e.to_string()))?;
+        Ok(report.into())
     }
 
     pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
@@ -334,7 +335,7 @@ impl Report {
     }
 
     pub(super) fn stop(&self) -> PendingStop {
-        self.more.as_ref().map(|more| more.stop).unwrap_or_default()
+        self.more.as_ref().map_or_default(|more| more.stop)
     }
 
     pub(super) fn stop_delay(&self) -> Option<StopDelay> {
@@ -416,6 +417,8 @@ pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordEr
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::spec::{AppStatusError, limits};
 
@@ -546,7 +549,7 @@ mod tests {
     fn finding_that_would_make_its_report_unreadable_is_refused() {
         const RESERVED: &str = "$serde_json::private::RawValue";
         let app_status = AppStatus::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
-        assert!(matches!(app_status, Err(AppStatusError::NotJson { .. })), "{app_status:?}");
+        assert_matches!(app_status, Err(AppStatusError::NotJson { .. }));
         let more = More { app_status: Some(AppStatus::new(RESERVED).unwrap()), ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
     }

@@ -47,7 +47,7 @@ pub(super) fn put(head: &impl Serialize, body: &[u8], out: &mut Vec<u8>) -> Resu
     let start = out.len();
     // This reserves space for the length, which is known only after the header has been encoded.
     out.extend_from_slice(&[0; LENGTH]);
-    let written = postcard::to_io(head, &mut *out).map(drop);
+    let written = postcard::to_extend(head, out);
     out.extend_from_slice(body);
 
     let length = u32::try_from(out.len() - start - LENGTH);

@@ -4,7 +4,6 @@
 //! for its blocking work. The thread sends the exit notice only after that.
 
 use std::{
-    convert::Infallible,
     future::pending,
     io,
     sync::{Arc, mpsc},
@@ -60,7 +59,7 @@ fn execute(mut exit: ExitNotice, kind: &dyn Runnable) {
     exit.reason = runtime.block_on(async {
         tokio::select! {
             biased;
-            never = wake_at_deadline(run.fence.as_ref()) => match never {},
+            never = wake_at_deadline(run.fence.as_ref()) => never,
             reason = Arc::clone(&run).run_to_end(kind) => reason,
         }
     });
@@ -97,8 +96,8 @@ fn build_runtime(run: &Arc<Run>) -> io::Result<Runtime> {
 }
 
 /// Wakes the root future at each deadline, so that it checks the fence. The driver may be too late after a pause of the process.
-async fn wake_at_deadline(fence: Option<&Fence>) -> Infallible {
-    let Some(fence) = fence else { return pending().await };
+async fn wake_at_deadline(fence: Option<&Fence>) -> ! {
+    let Some(fence) = fence else { pending().await };
     loop {
         sleep(fence.valid_for().max(SHORTEST_SLEEP)).await;
     }

@@ -66,7 +66,7 @@ pub fn failover_time<B>(member: &Supervisor<B>) -> Duration {
     let of = |backend: &Capabilities| {
         backend.preset_detection() * 2 + grace(Shutdown::default()) + backend.view_settle
     };
-    member.inner.facts.backend().map(of).unwrap_or_default()
+    member.inner.facts.backend().map_or_default(of)
 }
 
 /// Returns the member's wall clock time, which is virtual in a simulated cluster.

@@ -21,7 +21,7 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(2);
 const LASTING: Duration = Duration::from_secs(60);
 /// A disagreement that keeps a child of this member's list from being created is logged sooner.
 const LASTING_WITHOUT_CHILD: Duration = Duration::from_secs(10);
-const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Applies the list whenever it should take effect, until the supervisor stops.
 pub(in crate::runtime) async fn maintain(

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -55,7 +54,7 @@ impl<S: LogStore> Feed<S> {
     pub(super) async fn follow(
         &mut self,
         connection: &Arc<S::Connection>,
-    ) -> Result<Infallible, Disconnect> {
+    ) -> Result<!, Disconnect> {
         let mut page = PageSize::up_to(MAX_ENTRIES);
         loop {
             let reader = open_checked_reader(&self.shared.store, connection).await;

@@ -1,6 +1,6 @@
 //! Lease renewal, four times per TTL (R16).
 
-use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::Level;
@@ -87,7 +87,7 @@ pub(super) async fn keep_alive<S: SessionRequests>(
 
 /// Renews the lease on a separate connection whenever the regular renewal is overdue, so that one
 /// lost response does not stop strict children.
-pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> Infallible {
+pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> ! {
     let ttl = shared.store.ttl();
     let link = shared.fallback_link();
     loop {

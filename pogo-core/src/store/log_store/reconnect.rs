@@ -32,7 +32,7 @@ pub(super) async fn run<S: SessionRequests>(
 ) {
     tokio::select! {
         biased;
-        never = renew_as_fallback(&shared), if !is_mutated("no stand-in on Redis") => match never {},
+        never = renew_as_fallback(&shared), if !is_mutated("no stand-in on Redis") => never,
         () = maintain(&shared, feed, connection, link) => {}
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 /// How long the records of a dead peer are kept, in case it returns.
 const RECORD_RETENTION: Duration = Duration::from_secs(600);
 /// How long a failed peer is redialled and delays tombstone collection (R19).
-const FAILED_PEER_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const FAILED_PEER_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 impl<A: Address> Engine<A> {
     pub(in crate::engine) fn on_swim(&mut self, output: SwimOutput<A>) {

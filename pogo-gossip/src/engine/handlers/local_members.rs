@@ -67,7 +67,7 @@ impl<A: Address> Engine<A> {
         // 0.8.0 enforces no seal while a member lacks this flag.
         let enforces_seals = true;
 
-        match postcard::to_allocvec(&(MemberRecord::Here(info), standing, enforces_seals)) {
+        match postcard::to_vec(&(MemberRecord::Here(info), standing, enforces_seals)) {
             Ok(value) => {
                 updates.push((key, Some(Bytes::from(value))));
                 self.publish(updates, waiter);
@@ -105,7 +105,7 @@ impl<A: Address> Engine<A> {
         let mut updates: Vec<_> = self.keys_of(scope, boot).map(|key| (key, None)).collect();
         // The membership record comes first, because its `key` is `None`.
         if let (Some((_, value)), Some(member_record)) = (updates.first_mut(), member_record) {
-            *value = postcard::to_allocvec(member_record).ok().map(Bytes::from);
+            *value = postcard::to_vec(member_record).ok().map(Bytes::from);
         }
         self.publish(updates, waiter);
     }

@@ -1,6 +1,6 @@
 //! Tests wall clock jumps in a running cluster (R2).
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use pogo_core::{
     membership::{MembershipError, PutOutcome},
@@ -43,7 +43,7 @@ fn write(net: &mut Net, host: usize) -> Result<Duration, MembershipError> {
     if let Answer::Failed(error) = answer {
         return Err(error);
     }
-    assert!(matches!(&answer, Answer::Put(it) if it[..] == [PutOutcome::Applied]), "{answer:?}");
+    assert_matches!(&answer, Answer::Put(it) if it[..] == [PutOutcome::Applied]);
     Ok(took)
 }
 
@@ -134,7 +134,7 @@ fn join_rejected_for_clock_skew_succeeds_once_the_clocks_agree() {
     let refused = net.join(2, "m2");
     net.run(Duration::from_secs(1));
     let error = net.hosts[2].failed.get(&refused);
-    assert!(matches!(error, Some(MembershipError::ClockAhead { .. })), "{error:?}");
+    assert_matches!(error, Some(MembershipError::ClockAhead { .. }));
     step_ahead(&mut net, [0, 1]);
     for _ in 0..2 {
         net.join(2, "m2");

@@ -1,6 +1,6 @@
 //! Tests the copy of a scope as of one instant, and the delay of writes that it needs.
 
-use std::{num::NonZeroU32, time::Duration};
+use std::{assert_matches, num::NonZeroU32, time::Duration};
 
 use pogo_core::{
     membership::Role,
@@ -78,7 +78,7 @@ fn hold_delays_every_quorum_until_it_expires_and_the_dump_then_fails() {
     net.run(limit);
     for (host, call) in writes.iter().enumerate() {
         let (at, answer) = &net.hosts[host].answers[call];
-        assert!(matches!(answer, Answer::Put(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Put(_));
         assert!(at.since(began) > limit / 2, "{host}: {:?}", at.since(began));
     }
     net.pause(3, false);

@@ -1,6 +1,6 @@
 //! Tests joining: discovery, name conflicts and clock checks.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use pogo_core::{
     id::MemberName,
@@ -298,7 +298,7 @@ fn member_can_write_if_its_only_peer_has_a_slow_clock() {
     net.join(1, "m1");
     net.run(Duration::from_secs(1));
     let (_, answer) = net.ask(0, put("spec/a", record(1, "v")));
-    assert!(matches!(answer, pogo_core::node::Answer::Put(_)), "{answer:?}");
+    assert_matches!(answer, pogo_core::node::Answer::Put(_));
 }
 
 /// Without a leave, peers would redial every rejected process for minutes.

@@ -491,7 +491,7 @@ impl Net {
     fn transmit(&mut self, to: usize, link: LinkId, message: &Message) -> Duration {
         let bandwidth = self.bandwidth.filter(|_| self.slow_host.is_none_or(|it| it == to));
         let Some(bandwidth) = bandwidth else { return LATENCY };
-        let bytes = u32::try_from(postcard::to_allocvec(message).unwrap().len()).unwrap();
+        let bytes = u32::try_from(postcard::to_vec(message).unwrap().len()).unwrap();
         self.hosts[to].received += bytes;
         let start = self.busy_until.get(&link).map_or(Duration::ZERO, |at| at.since(self.now));
         let end = start + Duration::from_secs(1) * bytes / bandwidth;

@@ -1,6 +1,6 @@
 //! Tests the flow control of bulk records on links with limited bandwidth.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{assert_matches, collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use pogo_core::{
@@ -201,7 +201,7 @@ fn write_times_out_once_the_data_stops_moving() {
     net.refuse(1, 0, false);
     net.run(SECOND * 3);
     let (_, answer) = &net.hosts[0].answers[&last];
-    assert!(matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. })), "{answer:?}");
+    assert_matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. }));
 }
 
 #[test]

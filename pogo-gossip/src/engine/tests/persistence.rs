@@ -12,7 +12,7 @@ use super::net::{Net, boot, put, record, scope};
 use crate::shared_records::{Change, ScopedKey, SharedStore};
 
 const SECOND: Duration = Duration::from_secs(1);
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const WEEK: Duration = Duration::from_hours(7 * 24);
 /// Initial wall clock time of the test network, in Unix milliseconds.
 const BEGAN: u64 = 1_700_000_000_000;
 
@@ -228,8 +228,8 @@ fn joiner_with_a_slow_clock_can_recreate_a_record_deleted_long_ago() {
     net.ask(0, put("spec/x", record(then + 5_000, "v")));
     net.ask(0, put("spec/x", tombstone(then + 6_000)));
     net.run(SECOND);
-    for host in 0..2 {
-        net.hosts[host].ahead = WEEK * 3;
+    for host in &mut net.hosts[..2] {
+        host.ahead = WEEK * 3;
     }
     net.run(SECOND * 1300);
     assert_eq!((has(&net, 0, "spec/x"), has(&net, 1, "spec/x")), (None, None));

@@ -1,6 +1,6 @@
 //! Tests failure detection from refused connections.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use pogo_core::node::Answer;
 
@@ -19,7 +19,7 @@ fn nobody_dies_of_a_refusal(datagrams: bool) {
     net.run(Duration::from_secs(15));
     for round in 0..10 {
         let (took, answer) = net.ask(0, put(&format!("spec/{round}"), record(round + 1, "v")));
-        assert!(matches!(answer, Answer::Put(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Put(_));
         assert!(took <= Duration::from_millis(100), "{took:?}");
         net.ask(1, publish("report/x", Some(&round.to_string())));
         let written = net.now;

@@ -1,6 +1,6 @@
 //! Tests write acknowledgement and cluster-wide reads (R3).
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use pogo_core::{
     membership::{Event, MemberStatus, MembershipError, PutOutcome},
@@ -97,7 +97,7 @@ fn quorum_reads_and_writes_need_a_full_quorum_even_after_peers_fail() {
     net.cut(&[0, 1], &[2, 3, 4]);
     for hlc in [1, 2] {
         let (_, answer) = net.ask(0, write(hlc));
-        assert!(matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. })), "{answer:?}");
+        assert_matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. }));
     }
     assert!(matches!(net.ask(0, read()).1, Answer::Failed(MembershipError::Unavailable { .. })));
     assert!(is_applied(&net.ask(2, write(3)).1));
@@ -121,7 +121,7 @@ fn frozen_peer_delays_a_quorum_read_by_a_second_and_a_local_read_not_at_all() {
         let size = std::num::NonZeroU32::new(size).unwrap();
         let (took, answer) =
             net.ask(0, MembershipRequest::GetFromQuorum(vec![Key::new("state/a")], size));
-        assert!(matches!(&answer, Answer::Got(it) if *it == [Some(record(1, "v"))]), "{answer:?}");
+        assert_matches!(&answer, Answer::Got(it) if *it == [Some(record(1, "v"))]);
         assert_eq!(took, Duration::from_secs(seconds));
     }
 }
@@ -149,7 +149,7 @@ fn unchanged_report_waits_for_a_silent_peer_as_long_as_a_changed_one() {
     net.cut(&[2], &[0, 1]);
     for _ in 0..2 {
         let (took, answer) = net.ask(0, publish("report/a", Some("v")));
-        assert!(matches!(answer, Answer::Done), "{answer:?}");
+        assert_matches!(answer, Answer::Done);
         assert_eq!(took, Duration::from_millis(100));
     }
 }
@@ -161,7 +161,7 @@ fn unchanged_report_completes_immediately() {
     let (took, _) = net.ask(0, publish("report/a", Some("v")));
     assert!(took > Duration::ZERO);
     let (took, answer) = net.ask(0, publish("report/a", Some("v")));
-    assert!(matches!(answer, Answer::Done), "{answer:?}");
+    assert_matches!(answer, Answer::Done);
     assert_eq!(took, Duration::ZERO);
 }
 
@@ -182,7 +182,7 @@ fn accepted_write_survives_the_death_of_its_writer() {
     net.kill(0);
     net.run(Duration::from_millis(500));
     let (_, found) = net.ask(1, MembershipRequest::Get(vec![Key::new("spec/a")]));
-    assert!(matches!(&found, Answer::Got(records) if records[0].is_some()), "{found:?}");
+    assert_matches!(&found, Answer::Got(records) if records[0].is_some());
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn read_queries_every_live_peer_and_fails_if_one_is_silent() {
     let mut net = Net::formed(3);
     let keys = || MembershipRequest::Get(vec![Key::new("spec/none")]);
     let (took, answer) = net.ask(0, keys());
-    assert!(matches!(&answer, Answer::Got(records) if records[..] == [None]), "{answer:?}");
+    assert_matches!(&answer, Answer::Got(records) if records[..] == [None]);
     assert!(took > Duration::ZERO && took < Duration::from_millis(2));
     net.pause(2, true);
     let (took, answer) = net.ask(0, keys());
@@ -333,7 +333,7 @@ fn unchanged_report_completes_immediately_after_a_peer_returns() {
     net.run(Duration::from_secs(5));
     assert_eq!(net.sees(0).len(), 3);
     let (took, answer) = net.ask(0, publish("report/a", Some("v")));
-    assert!(matches!(answer, Answer::Done), "{answer:?}");
+    assert_matches!(answer, Answer::Done);
     assert_eq!(took, Duration::ZERO);
 }
 
@@ -370,7 +370,7 @@ fn read_completes_on_the_next_link_if_its_link_breaks() {
     net.lose_link(0);
     net.run(Duration::from_millis(200));
     let (_, answer) = net.hosts[0].answers.get(&get).expect("no response");
-    assert!(matches!(answer, Answer::Got(_)), "{answer:?}");
+    assert_matches!(answer, Answer::Got(_));
 }
 
 /// Order matters: a member that sees another one draining starts its unreported children (R23).

@@ -14,7 +14,7 @@ fn large(n: usize) -> (OwnedKey, Option<Bytes>) {
 }
 
 fn bytes(delta: &Delta) -> usize {
-    postcard::to_allocvec(delta).unwrap().len()
+    postcard::to_vec(delta).unwrap().len()
 }
 
 fn take(store: &mut OwnedStore, link: LinkId, deltas: impl IntoIterator<Item = Delta>) -> Applied {

@@ -121,7 +121,7 @@ impl World {
 
     fn deliver(&mut self, from: usize, to: usize) {
         let Some(delta) = self.links.entry((from, to)).or_default().pop_front() else { return };
-        let wire = postcard::to_allocvec(&delta).unwrap();
+        let wire = postcard::to_vec(&delta).unwrap();
         let owner = (0..PEERS).find(|it| peer(*it) == delta.owner).unwrap();
         let before = self.stores[to].at(delta.owner);
         let end = delta.to;

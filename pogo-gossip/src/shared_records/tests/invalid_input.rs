@@ -51,7 +51,7 @@ proptest! {
         for message in messages {
             let step = store.sync(Pair::peer(1), message);
             for reply in step.replies {
-                let size = postcard::to_allocvec(&reply).unwrap().len();
+                let size = postcard::to_vec(&reply).unwrap().len();
                 prop_assert!(size <= ANSWER_BYTES.max(2 * LISTING_BYTES));
             }
         }
@@ -64,7 +64,7 @@ proptest! {
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         cut in any::<prop::sample::Index>(),
     ) {
-        let mut bytes = postcard::to_allocvec(&message).unwrap();
+        let mut bytes = postcard::to_vec(&message).unwrap();
         for (at, byte) in damage {
             let at = at.index(bytes.len());
             bytes[at] = byte;

@@ -71,7 +71,7 @@ impl Pair {
     }
 
     fn send(&mut self, to: usize, message: &SyncMessage) {
-        let bytes = postcard::to_allocvec(message).unwrap();
+        let bytes = postcard::to_vec(message).unwrap();
         let moves = matches!(message, SyncMessage::Records { .. } | SyncMessage::Page { .. });
         *(if moves { &mut self.moved } else { &mut self.walked }) += bytes.len();
         self.messages += 1;

@@ -11,7 +11,7 @@ fn paged_snapshot_is_complete_despite_concurrent_writes() {
     let mut pages = 0;
     while let Some((to, message)) = pair.in_flight.pop_front() {
         if let SyncMessage::Page { records, .. } = &message {
-            let size = postcard::to_allocvec(&message).unwrap().len();
+            let size = postcard::to_vec(&message).unwrap().len();
             assert!(size <= PAGE_BYTES && records.len() > 100, "{size} B");
             pages += 1;
             let writes = [format!("a/{pages}"), format!("zz/{pages}"), format!("spec/{pages}")];
@@ -63,7 +63,7 @@ fn records_sync_over_several_rounds_with_bounded_message_and_reply_sizes() {
         pair.begin(0);
         while let Some((to, message)) = pair.in_flight.pop_front() {
             if let SyncMessage::Records { records, .. } = &message {
-                let size = postcard::to_allocvec(&message).unwrap().len();
+                let size = postcard::to_vec(&message).unwrap().len();
                 assert!(size <= MESSAGE_BYTES || records.len() == 1, "{size} B");
             }
             pair.deliver(to, message);

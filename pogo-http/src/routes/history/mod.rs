@@ -158,8 +158,7 @@ impl History {
     /// Returns the members that were seen to hold a program, with the time of each observation.
     pub(crate) fn holders(&self, id: &ChildId) -> Vec<(MemberName, SystemTime)> {
         let inner = self.lock();
-        let changes =
-            inner.last_change(id).map(|last| inner.changes.up_to(last)).unwrap_or_default();
+        let changes = inner.last_change(id).map_or_default(|last| inner.changes.up_to(last));
         let later = changes.iter().filter_map(|it| Some((it.to.member.clone()?, it.at.wall)));
         inner.first_holders.get(id).cloned().into_iter().chain(later).collect()
     }
@@ -167,7 +166,7 @@ impl History {
     fn of_child(&self, id: &ChildId) -> ChildHistory {
         let inner = self.lock();
         let last = inner.last_change(id);
-        let of_child = last.map(|last| inner.changes.up_to(last)).unwrap_or_default();
+        let of_child = last.map_or_default(|last| inner.changes.up_to(last));
         let skipped = of_child.len().saturating_sub(MAX_RETURNED);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
             at: rfc3339(change.at.wall),

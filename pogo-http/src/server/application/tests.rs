@@ -1,6 +1,6 @@
 //! Each test serves on its own loopback port.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use axum::{body::Body, extract::ConnectInfo, routing::get};
 use futures_util::stream;
@@ -131,7 +131,7 @@ async fn request_in_progress_completes_before_the_member_leaves() {
 
 #[tokio::test]
 async fn endless_stream_and_hanging_handler_are_aborted_after_the_timeout() {
-    let endless = || async { Body::from_stream(stream::pending::<Result<String, Infallible>>()) };
+    let endless = || async { Body::from_stream(stream::pending::<Result<String, !>>()) };
     let (app, barrier) = slow_route();
     let app = app.route("/endless", get(endless));
     let mut service =

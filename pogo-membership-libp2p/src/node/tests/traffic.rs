@@ -67,6 +67,6 @@ async fn joining_member_receives_compressed_records() {
     owner.presence.publish(vec![update]).await.unwrap();
     let (two, reader) =
         join(loopback().bootstrap(&one.endpoints()[0].addresses).unwrap(), "two").await;
-    assert!(reader.presence.owned(&owner.me, &[key]).await.unwrap() == [value]);
+    assert_eq!(reader.presence.owned(&owner.me, &[key]).await.unwrap(), [value]);
     assert!(traffic(&two).bytes_received < 50_000, "{:?}", traffic(&two));
 }

@@ -185,8 +185,7 @@ impl Challenger {
     async fn check_unanswered(&self, target: &MemberId, nonce: u64) -> Result<(), Spared> {
         let others = self.challenges_to(target);
         let stored = self.store.owned(target, &[Key::new(CHALLENGE_RECORD)]).await?;
-        let record =
-            stored.iter().flatten().next().map(|it| Record::decode(it)).unwrap_or_default();
+        let record = stored.iter().flatten().next().map_or_default(|it| Record::decode(it));
 
         if record.has_answer(&self.me, nonce)
             || others.iter().any(|(watcher, it)| record.has_answer(watcher, it.nonce))

@@ -3,7 +3,6 @@
 //! The transport [detects silence](crate::silence). The watcher then replaces the stream, and suspects nothing.
 
 use std::{
-    convert::Infallible,
     io::{self, ErrorKind},
     time::Duration,
 };
@@ -67,7 +66,7 @@ pub(super) async fn until_suspected<S: Duplex, F: Future<Output = io::Result<S>>
     }
 }
 
-async fn keep_alive(mut stream: impl Duplex) -> io::Result<Infallible> {
+async fn keep_alive(mut stream: impl Duplex) -> io::Result<!> {
     loop {
         if let Ok(received) = timeout(KEEPALIVE_INTERVAL, stream.read_u8()).await {
             received?;

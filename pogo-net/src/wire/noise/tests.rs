@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use pogo_core::{
     backend::key::{Key, KeyRing},
     id::ClusterName,
@@ -213,5 +215,5 @@ async fn acceptor_with_the_key_is_rejected_unless_it_selects_noise() {
     };
 
     let (dialled, ()) = tokio::join!(dial_handshake(here, security), answer_without_noise);
-    assert!(matches!(dialled, Err(Failed::Rejected(Reject::Outdated))), "{dialled:?}");
+    assert_matches!(dialled, Err(Failed::Rejected(Reject::Outdated)));
 }

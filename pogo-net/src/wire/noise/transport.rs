@@ -65,7 +65,7 @@ impl Session {
 
     /// Returns one side's proofs for the current local keys.
     fn proofs(&self, of_initiator: bool) -> Vec<Hmac<Sha256>> {
-        let key_sets = self.security.as_ref().map(SecurityContext::key_sets).unwrap_or_default();
+        let key_sets = self.security.as_ref().map_or_default(SecurityContext::key_sets);
         let proofs = key_sets.iter().filter_map(|keys| {
             let mut mac = Hmac::<Sha256>::new_from_slice(keys.proof_key.as_ref()?.bytes()).ok()?;
             mac.update(&self.handshake_hash);

@@ -49,14 +49,14 @@ use crate::{
 /// The time in which faults begin and clients send requests.
 pub(super) const FAULT_TIME: Duration = Duration::from_secs(30);
 /// The time that a cluster without faults gets for each step. It exceeds a quarantine.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const MIN_LIFETIME: Duration = Duration::from_secs(20 * 60);
+const MIN_LIFETIME: Duration = Duration::from_mins(20);
 /// How long before its expiry a child is renewed.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
 /// How long after its first success an invariant is checked again. It exceeds the longest delay of a retry.
 const RECHECK_DELAY: Duration = Duration::from_secs(65);
-const MAX_SKIP: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const MAX_SKIP: Duration = Duration::from_hours(366 * 24);
 /// A revision above those of the random lists.
 const FINAL_REVISION: u64 = 1 << 20;
 
@@ -521,7 +521,7 @@ impl<'a> FaultRun<'a> {
     /// Returns the faults, and the last failed call to the affected child.
     pub(super) fn describe(&self, violation: &Violation) -> String {
         let Plan { seed, options, ops, .. } = &self.faults;
-        let quorum = options.quorum.map(|it| format!(" with quorum={it}")).unwrap_or_default();
+        let quorum = options.quorum.map_or_default(|it| format!(" with quorum={it}"));
         let mut text = format!(
             "seed {seed} fails on {}{quorum} in {} mode, with {} faults or restarts:",
             options.backend,
@@ -550,7 +550,7 @@ impl<'a> FaultRun<'a> {
             Some(format!("\nthe last failed call, {}", it.history().failures.last()?))
         }));
         if env::var_os("POGO_TRACE").is_some() {
-            let calls = target.map(|it| it.history().calls.clone()).unwrap_or_default();
+            let calls = target.map_or_default(|it| it.history().calls.clone());
             let events = full_trace(violation.child.as_ref(), self.cluster.trace(), calls);
             let _written = write!(text, "\n{options}{events}");
         }

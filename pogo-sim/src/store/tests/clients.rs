@@ -1,5 +1,7 @@
 //! Tests of the store client's leases, watches and requests.
 
+use std::assert_matches;
+
 use pogo_core::membership::{DownReason, Health, MemberStatus};
 
 use super::*;
@@ -127,7 +129,7 @@ fn lost_reply_is_ambiguous_and_the_retry_is_idempotent() {
     let a = fixture.join("a", 1);
     fixture.store.config.lost_replies = 1_000;
     let lost = fixture.ask(a, MembershipRequest::Acquire(vec![Key::new("c")]));
-    assert!(matches!(lost, Answer::Failed(MembershipError::Ambiguous { .. })), "{lost:?}");
+    assert_matches!(lost, Answer::Failed(MembershipError::Ambiguous { .. }));
     assert_eq!(fixture.store.claims().len(), 1, "the request was applied");
     fixture.store.config.lost_replies = 0;
     let token = fixture.token(a, "c");
@@ -222,7 +224,7 @@ fn member_without_access_is_denied_with_the_reason() {
     fixture.events(a);
     for _ in 0..2 {
         let answer = fixture.ask(a, MembershipRequest::Get(Vec::new()));
-        assert!(matches!(answer, Answer::Failed(MembershipError::Denied { .. })), "{answer:?}");
+        assert_matches!(answer, Answer::Failed(MembershipError::Denied { .. }));
     }
     assert!(matches!(fixture.events(a)[..], [Event::Health(Health::Degraded { .. })]));
     fixture.store.set_denied(fixture.now, &name("a"), false);

@@ -1,6 +1,8 @@
 //! Tests of etcd failure modes: a deposed leader, a restore with a bumped revision, and a full
 //! store.
 
+use std::assert_matches;
+
 use pogo_core::membership::DownReason;
 
 use super::*;
@@ -117,7 +119,7 @@ fn full_store_rejects_writes_and_joins_but_keeps_existing_leases() {
     let token = fixture.token(a, "c");
     fixture.store.set_full(fixture.now, true);
     let refused = fixture.ask(a, MembershipRequest::Put(vec![put("s", 1, Expect::Absent)]));
-    assert!(matches!(refused, Answer::Failed(_)), "{refused:?}");
+    assert_matches!(refused, Answer::Failed(_));
     let newcomer = fixture.ask_to_join(NameChoice::Exactly(name("b")), 2);
     fixture.run(20_000);
     assert!(matches!(fixture.refused(newcomer), Some(MembershipError::Unavailable { .. })));

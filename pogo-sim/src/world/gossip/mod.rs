@@ -508,8 +508,8 @@ impl<E: Endpoint> Net<E> {
     where
         T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + Debug,
     {
-        let read = postcard::to_allocvec(&sent).and_then(|bytes| postcard::from_bytes(&bytes));
-        if read.as_ref() != Ok(&sent)
+        let read = postcard::to_vec(&sent).ok().and_then(|bytes| postcard::from_bytes(&bytes).ok());
+        if read.as_ref() != Some(&sent)
             && let Some(machine) = self.machines.get(from)
             && let Some(running) = &machine.running
         {

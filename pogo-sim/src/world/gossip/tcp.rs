@@ -26,7 +26,7 @@ use super::{
 /// The initial delay before retransmitting an unanswered connection request. It doubles each time.
 const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The default TCP retransmission timeout of a stream whose data a firewall drops.
-const HALF_OPEN: Duration = Duration::from_secs(15 * 60);
+const HALF_OPEN: Duration = Duration::from_mins(15);
 
 /// One end of a stream.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl<E: Endpoint> Net<E> {
     /// Adds a message to the send queue. If that overflows, closes this end and returns `None`.
     fn transmit(&mut self, link: LinkId, message: &Message) -> Option<Transmission> {
         let Some(bandwidth) = self.bandwidth else { return Some(Transmission::default()) };
-        let bytes = postcard::to_allocvec(message).map_or(0, |bytes| bytes.len());
+        let bytes = postcard::to_vec(message).map_or(0, |bytes| bytes.len());
         let end = self.ends.get_mut(&link)?;
         let transmission = end.outbox.push(self.now, bytes, bandwidth);
         end.is_open = transmission.is_some();

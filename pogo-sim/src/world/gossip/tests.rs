@@ -92,7 +92,7 @@ impl World {
     /// Returns the inputs that an endpoint received since the previous call.
     fn seen(&mut self, index: MachineIndex) -> Vec<Input> {
         let running = self.0.machines[index].running.as_mut();
-        running.map(|it| std::mem::take(&mut it.engine.inputs)).unwrap_or_default()
+        running.map_or_default(|it| std::mem::take(&mut it.engine.inputs))
     }
 
     fn addr(&self, index: MachineIndex) -> SocketAddr {

@@ -190,9 +190,7 @@ impl Data {
 
     pub(super) fn read(&self, key: &Key) -> StoredRecord {
         let stored = self.records.get(key).cloned();
-        stored
-            .map(|(revision, record)| StoredRecord { record: Some(record), revision })
-            .unwrap_or_default()
+        stored.map_or_default(|(revision, record)| StoredRecord { record: Some(record), revision })
     }
 
     /// Returns the keys of a page, and the cursor of the next one.

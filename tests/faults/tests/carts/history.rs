@@ -61,9 +61,8 @@ pub(crate) fn describe(history: &[Call], marked: Option<usize>, cluster: &Cluste
     }
     for (at, Call { member, request, began, ended, outcome }) in history.iter().enumerate() {
         let mark = if marked == Some(at) { '>' } else { ' ' };
-        let times =
-            format!("{:>9}..{:<9}", seconds(*began), ended.map(seconds).unwrap_or_default());
-        let key = request.key.map(|key| format!(" key {key}")).unwrap_or_default();
+        let times = format!("{:>9}..{:<9}", seconds(*began), ended.map_or_default(seconds));
+        let key = request.key.map_or_default(|key| format!(" key {key}"));
         let action = request.action;
         lines.push((began, format!("{mark} {times} m{member} {action:?}{key} -> {outcome:?}")));
     }

@@ -33,7 +33,7 @@ pub(super) async fn burst(server: SocketAddr, writes: usize, bytes: usize) -> us
 /// Formats an HTTP POST request.
 fn request(path: &str, login: Option<&str>, is_last: bool, body: &str) -> String {
     // etcd rejects an empty `Authorization` header even if authentication is disabled.
-    let login = login.map(|it| format!("Authorization: {it}\r\n")).unwrap_or_default();
+    let login = login.map_or_default(|it| format!("Authorization: {it}\r\n"));
     let connection = if is_last { "close" } else { "keep-alive" };
     let length = body.len();
     format!(

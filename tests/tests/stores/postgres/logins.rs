@@ -1,6 +1,7 @@
 //! A member keeps the connections that work, also if the server refuses new ones.
 
 use std::{
+    assert_matches,
     future::{pending, ready},
     sync::{Arc, Mutex},
 };
@@ -66,10 +67,7 @@ async fn lock_timeout_fails_only_its_request() {
     index_build.batch_execute("BEGIN; LOCK pogo.records IN SHARE MODE").await.unwrap();
 
     let result = create(&member, "new").await;
-    assert!(
-        matches!(&result, Err(MembershipError::Unavailable { reason, .. }) if reason.contains("pg_locks")),
-        "{result:?}"
-    );
+    assert_matches!(&result, Err(MembershipError::Unavailable { reason, .. }) if reason.contains("pg_locks"));
     member.records.get(&[Key::new("one")]).await.unwrap();
 
     index_build.batch_execute("COMMIT").await.unwrap();

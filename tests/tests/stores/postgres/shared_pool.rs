@@ -76,11 +76,11 @@ impl Service {
         self.counts_one("SELECT count(*) FROM app.orders").await;
     }
 
-    async fn observe(&self, statement: &str) {
+    async fn observe(&self, statement: &'static str) {
         raw_sql(statement).execute(&mut *self.observer.lock().await).await.unwrap();
     }
 
-    async fn counts_one(&self, query: &str) {
+    async fn counts_one(&self, query: &'static str) {
         eventually(query, WITHIN, || async {
             let mut observer = self.observer.lock().await;
             let count: i64 = query_scalar(query).fetch_one(&mut *observer).await.unwrap();

@@ -1,6 +1,6 @@
 //! Tests `replicas=N`: a primary that does not reach its replicas acknowledges nothing.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use pogo_core::{membership::MembershipError, record::Key};
@@ -87,7 +87,7 @@ async fn isolated_primary_extends_no_lease_until_its_replica_returns() {
     assert!(member.presence.lease_deadline() <= Some(latest));
     member.records.stamps(&[Key::new("first")]).await.unwrap_err();
     let refused = member.records.put(vec![member.record("key", "value")]).await;
-    assert!(matches!(refused, Err(MembershipError::Unavailable { .. })), "{refused:?}");
+    assert_matches!(refused, Err(MembershipError::Unavailable { .. }));
 
     let [host, port] = primary.host_and_port().await;
     replica.admin(&["replicaof", &host, &port]).await;

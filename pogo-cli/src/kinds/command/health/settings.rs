@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const START_PERIOD: Duration = Duration::from_secs(20);
 const FAILURE_THRESHOLD: u32 = 3;
-const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_DURATION: Duration = Duration::from_hours(24);
 
 /// A health check as written in a spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,7 +45,7 @@ where
     for caller in callers {
         let next = Arc::clone(&next);
         tasks.spawn(async move {
-            while let Ok(number) = next.fetch_update(Relaxed, Relaxed, advance) {
+            while let Ok(number) = next.try_update(Relaxed, Relaxed, advance) {
                 call(caller.clone(), number).await?;
             }
             Ok::<(), ChildError>(())

@@ -52,7 +52,7 @@ impl Table {
 
         writeln!(out, "trial {:<24}   sharded  baseline  ratio  against", self.trial)?;
         for Comparison { measure, sharded, baseline, ratio, against } in &self.results {
-            let ratio = ratio.map(|it| format!("{it:.2}")).unwrap_or_default();
+            let ratio = ratio.map_or_default(|it| format!("{it:.2}"));
             writeln!(out, "{measure:<30}{sharded:>10.1}{baseline:>10.1}{ratio:>7}  {against}")?;
         }
         Ok(())

@@ -63,7 +63,7 @@ impl WalletsFrame {
 impl Row {
     fn line(&self) -> Line {
         let member = self.member.as_deref().unwrap_or("-");
-        let balance = self.balance.map(dollars).unwrap_or_default();
+        let balance = self.balance.map_or_default(dollars);
         Line::default()
             .with(Style::Strong, format!(" {:<12} ", self.name))
             .with(Style::Plain, format!("{member:<12} {:>8} {balance:>12}", self.calls))

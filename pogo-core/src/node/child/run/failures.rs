@@ -167,7 +167,7 @@ impl Failures {
 
     /// Returns the reason for the latest failure.
     pub(in crate::node) fn last(&self) -> String {
-        self.0.as_ref().map(|counted| counted.last.clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|counted| counted.last.clone())
     }
 
     pub(in crate::node) fn is_excessive(&self, policy: &RestartPolicy) -> bool {

@@ -149,7 +149,7 @@ pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
     let child = &mut *view.child;
     let now = view.member.now.wall;
     let spec = child.live_spec().filter(|_| child.suspension() != Some(Suspension::Paused));
-    let alarm = spec.map(|(spec, _)| child.stored_alarm(&spec.kind)).unwrap_or_default();
+    let alarm = spec.map_or_default(|(spec, _)| child.stored_alarm(&spec.kind));
 
     // A change that is being stored may replace the alarm, so no run is notified meanwhile (R35).
     let local = child.local().filter(|local| {

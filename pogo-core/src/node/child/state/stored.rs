@@ -148,7 +148,7 @@ impl StoredState {
 
 impl Child {
     pub(in crate::node) fn life(&self) -> Life {
-        self.desired().map(Desired::life).unwrap_or_default()
+        self.desired().map_or_default(Desired::life)
     }
 
     /// Returns whether a later instance may inherit the final state of `local`. A rollback can bring back a pruned child.

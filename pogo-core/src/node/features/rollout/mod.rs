@@ -185,7 +185,7 @@ pub(in crate::node) fn review(node: &mut Node) {
 }
 
 fn advance_trial(node: &mut Node) {
-    node.rollout.excused = Observer::of(node).map(outages::excused_children).unwrap_or_default();
+    node.rollout.excused = Observer::of(node).map_or_default(outages::excused_children);
     node.rollout.dependency_failed_at = Observer::of(node).and_then(outages::dependency_failed_at);
 
     let Some(observer) = Observer::of(node) else { return };

@@ -21,7 +21,7 @@ const MOST_REJECTIONS: usize = 2;
 /// How long a rejected child may wait for its handover. It is not restarted meanwhile.
 const HANDOVER_WAIT: Duration = Duration::from_secs(30);
 /// How long a retry waits for the child to recover. Its last member may be the only one that is still broken.
-const RECOVERY_WAIT: Duration = Duration::from_secs(15 * 60);
+const RECOVERY_WAIT: Duration = Duration::from_mins(15);
 /// Begins the reason of a tentative rejection. Peers recognize the rejection by this text, so it must not change.
 const REASON_PREFIX: &str = "it kept failing here, so it tries another member: ";
 

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A conflict lasts if no further member has proposed a list for this long. A rolling update has then stalled.
-const LASTING: Duration = Duration::from_secs(5 * 60);
+const LASTING: Duration = Duration::from_mins(5);
 
 /// The decision about a list that has conflicted with the stored list of its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]

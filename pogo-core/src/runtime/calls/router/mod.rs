@@ -47,7 +47,7 @@ use crate::{
 /// Maximum number of cached child locations. The cache is cleared when it is full.
 const MAX_CACHED_ROUTES: usize = 10_000;
 /// Upper bound on the timeout that is reported to a child.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 /// How long to wait for a paused child, or on gossip for an unknown one. Another member may have just started it.
 const PROPAGATION_WAIT: Duration = Duration::from_millis(200);
 /// Initial delay between attempts while the child's status is unchanged. It doubles up to `MAX_RETRY_DELAY`.

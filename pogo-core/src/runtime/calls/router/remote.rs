@@ -1,6 +1,6 @@
 //! Delivers a request to a child that runs on another member.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ impl Router {
         let opened = tokio::select! {
             biased;
             opened = self.pool.connect(slot, member, &*self.directory) => opened,
-            never = self.explain_wait(id, member, progress) => match never {},
+            never = self.explain_wait(id, member, progress) => never,
         };
         progress.set_last_error(None);
 
@@ -140,12 +140,7 @@ impl Router {
     }
 
     /// Sets the error for a call that times out during an attempt to connect, as it does if a firewall drops packets.
-    async fn explain_wait(
-        &self,
-        id: &ChildId,
-        member: &MemberName,
-        progress: &Progress,
-    ) -> Infallible {
+    async fn explain_wait(&self, id: &ChildId, member: &MemberName, progress: &Progress) -> ! {
         let previous = self.pool.failures.note_call(member);
         if previous.is_none() {
             // Boxed, to keep the future of a call small.

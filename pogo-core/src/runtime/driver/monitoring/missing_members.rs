@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How long a failed member counts as missing.
-const MISSING_FOR: Duration = Duration::from_secs(60 * 60);
+const MISSING_FOR: Duration = Duration::from_hours(1);
 /// Maximum number of departed members tracked.
 const MAX_DEPARTED: usize = 256;
 

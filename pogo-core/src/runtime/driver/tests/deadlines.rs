@@ -1,6 +1,7 @@
 //! Strict runs that do not end by their deadline (R16).
 
 use std::{
+    assert_matches,
     sync::{Arc, Mutex, atomic::Ordering, mpsc},
     time::Duration,
 };
@@ -111,7 +112,7 @@ async fn exited_run_with_a_pending_notice_is_not_stuck() {
     manual_clock.now.store(at(20_000).as_nanos(), Ordering::SeqCst);
     assert!(fixture.runs.fire_timers(at(20_000)).is_empty());
     let next_input = fixture.runs.notice(at(20_000), exited);
-    assert!(matches!(next_input, Some(Input::ChildExited { .. })), "{next_input:?}");
+    assert_matches!(next_input, Some(Input::ChildExited { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

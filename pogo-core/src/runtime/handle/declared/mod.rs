@@ -100,7 +100,7 @@ impl DeclaredSet {
             return None;
         }
 
-        let detail = self.disagreement(node).map(|found| format!("; {found}")).unwrap_or_default();
+        let detail = self.disagreement(node).map_or_default(|found| format!("; {found}"));
         Some(format!("its declared list waits for all members to agree{detail}"))
     }
 

@@ -5,6 +5,7 @@ use std::{
     ops::Range,
 };
 
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -164,7 +165,9 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
                     self.offset += len as u64;
                     return Ok((item, extent));
                 }
-                Err(postcard::Error::DeserializeUnexpectedEnd) => self.read_more()?,
+                Err(DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd))) => {
+                    self.read_more()?;
+                }
                 Err(_) => return Err(invalid(Damaged)),
             }
         }

@@ -46,8 +46,7 @@ impl Target {
 
     async fn names_in_use(&self) -> Result<BTreeSet<MemberName>, SnapshotError> {
         let names = self.member.read(|node| {
-            let mut names =
-                node.quorum_health().map(|health| health.names.clone()).unwrap_or_default();
+            let mut names = node.quorum_health().map_or_default(|health| health.names.clone());
             names.extend(node.members().into_iter().map(|peer| peer.id.name));
             names
         });

@@ -74,7 +74,7 @@ impl Jobs {
         let job = Escaped(id);
         let member = own_name(node);
 
-        match self.0.get_mut(id).map(mem::take).unwrap_or_default() {
+        match self.0.get_mut(id).map_or_default(mem::take) {
             // The failure before a retry has its own warning.
             LastRun::Unremarkable if is_retry => {}
             LastRun::Unremarkable => tracing::info!(target: LOG, %job, %member, "started a job"),
