@@ -23,14 +23,8 @@ use std::{
     process::{Command, Output},
 };
 
-/// Returns the path of an example's binary, relative to this test's binary.
 fn program(example: &str) -> PathBuf {
-    let mut path = env::current_exe().expect("test executable path");
-    path.pop();
-    path.pop();
-    path.push("examples");
-    path.push(format!("{example}{}", env::consts::EXE_SUFFIX));
-    path
+    pogo_test_support::built(&format!("examples/{example}"))
 }
 
 fn run(example: &str) -> String {

@@ -53,7 +53,7 @@ NEXTEST+=(--profile)
 # Runs the store tests with the options $@. With nextest's process for each test, they could not share their servers.
 run_store_tests() (
     local program
-    program=$(grep -oE '"[^"]*/deps/stores-[0-9a-f]+"' "$LOGS/binaries.json" | tr -d '"')
+    program=$(grep -oE '"[^"]*/out/stores-[0-9a-f]+"' "$LOGS/binaries.json" | tr -d '"')
     cd tests && CARGO_MANIFEST_DIR=$PWD RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} timeout --foreground 40m "$program" "$@"
 )
 

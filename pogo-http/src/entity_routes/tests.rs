@@ -129,8 +129,9 @@ impl App {
         body: &str,
     ) -> (u16, Value) {
         let request = Request::builder().method(method).uri(format!("/v1/{path}"));
-        let request =
-            headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request = headers
+            .iter()
+            .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
         let request = request.body(Body::from(body.to_owned())).unwrap();
 
         let Ok(response) = TowerToHyperService::new(self.router.clone()).call(request).await;

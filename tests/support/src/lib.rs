@@ -13,7 +13,18 @@ pub mod proxy;
 pub mod runtime;
 pub mod wait;
 
-use std::{env, time::Duration};
+use std::{env, path::PathBuf, time::Duration};
+
+/// Returns the path of a program that Cargo has built with this test, such as `pogo` or `examples/hello`.
+pub fn built(program: &str) -> PathBuf {
+    // A test program is in `PROFILE/build/PACKAGE/HASH/out`.
+    let test = env::current_exe().expect("the path of this test");
+    let profile = test.ancestors().nth(5).expect("a test in Cargo's target directory");
+
+    let path = profile.join(format!("{program}{}", env::consts::EXE_SUFFIX));
+    assert!(path.exists(), "{}: `scripts/test.sh` builds it first", path.display());
+    path
+}
 
 /// Chooses a repetition count or a size for the current test tier.
 ///

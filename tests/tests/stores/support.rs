@@ -1,24 +1,15 @@
 //! Helpers that run commands for server fixtures, with a timeout.
 
 use std::{
-    env,
-    path::PathBuf,
     process::Stdio,
     time::{SystemTime, UNIX_EPOCH},
 };
 
-pub(crate) use pogo_test_support::runtime::{on_shared_runtime, shared_runtime};
+pub(crate) use pogo_test_support::{
+    built as program,
+    runtime::{on_shared_runtime, shared_runtime},
+};
 use tokio::process::Command;
-
-/// Returns the path of a binary in Cargo's target directory.
-pub(crate) fn program(name: &str) -> PathBuf {
-    let mut path = env::current_exe().expect("test executable path");
-    path.pop();
-    path.pop();
-    path.push(name);
-    assert!(path.exists(), "{}: `scripts/test.sh stores` builds it first", path.display());
-    path
-}
 
 /// Returns the Unix time in seconds.
 pub(crate) fn seconds() -> u64 {

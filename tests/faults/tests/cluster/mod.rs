@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use pogo_test_support::built;
 use pogo_test_support::{lan::Lan, namespace::kill_with_parent, wait::blocking::eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
@@ -288,13 +289,6 @@ impl Drop for Cluster {
             println!("the logs and data of all processes are in {}", self.directory().display());
         }
     }
-}
-
-/// Returns the path of a program in Cargo's target directory.
-pub(crate) fn built(program: &str) -> PathBuf {
-    let path = env::current_exe().unwrap().parent().unwrap().with_file_name(program);
-    assert!(path.exists(), "{}: `scripts/test.sh faults` builds it first", path.display());
-    path
 }
 
 /// Creates a directory with a cluster key. It prefers tmpfs, because an fsync on a shared disk can outlast a lease.
