@@ -150,7 +150,7 @@ fn help_names_settings_and_side_effects() {
         ("restart", "runs again"),
         ("stop", "unless it gets --delete-state"),
         ("trigger", "<ID>  Child id"),
-        ("sim", "checks invariants\n"),
+        ("sim", "checks invariants and promises\n"),
     ] {
         assert!(help(name).contains(expected), "{name}: {expected}");
     }

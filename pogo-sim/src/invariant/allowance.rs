@@ -75,9 +75,6 @@ allowances! {
         "A member that was unreachable can miss the start marker of a temporary child (R5)."
     ReplicaEnded "replica-ended"
         "A change is acknowledged when a second member has it, and that member can exit at once (R3)."
-    DataLoss "data-loss"
-        "A backend that loses data serves older records until a member writes its copy back (R15)."
-
     UnstoredState "unstored-state"
         "A state that the backend refuses keeps its child on the holder, and is lost if the child is paused (R30)."
 }

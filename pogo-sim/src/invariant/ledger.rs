@@ -112,12 +112,12 @@ mod tests {
         let jump = Allowance::ClockJump.when(true);
         assert!(ledger.accepts(true, jump));
         assert!(ledger.accepts(false, jump));
-        assert!(ledger.accepts(false, jump | Allowance::DataLoss.when(true)));
-        assert!(!ledger.accepts(false, Allowance::DataLoss.when(false)));
+        assert!(ledger.accepts(false, jump | Allowance::FailingChild.when(true)));
+        assert!(!ledger.accepts(false, Allowance::FailingChild.when(false)));
         let counts = ledger.take();
         assert_eq!([counts.checked, counts.excused, counts.needed], [4, 3, 2]);
         assert_eq!(counts.allowances["clock-jump"], AllowanceCounts { excused: 3, needed: 1 });
-        assert_eq!(counts.allowances["data-loss"], AllowanceCounts { excused: 1, needed: 0 });
+        assert_eq!(counts.allowances["failing-child"], AllowanceCounts { excused: 1, needed: 0 });
     }
 
     #[test]
@@ -125,6 +125,6 @@ mod tests {
         let ledger = Ledger::default();
         ledger.disable(Allowance::ClockJump);
         assert!(!ledger.accepts(false, Allowance::ClockJump.when(true)));
-        assert!(ledger.accepts(false, Allowance::DataLoss.when(true)));
+        assert!(ledger.accepts(false, Allowance::FailingChild.when(true)));
     }
 }

@@ -1,10 +1,9 @@
-//! S11: the incarnations and record versions that a member sees never decrease. A restored store
-//! may list old incarnations until the members rejoin.
+//! S11: the incarnations and record versions that a member sees never decrease.
 //!
 //! Also, no view contains two processes with the same name, because placement would treat them as
 //! one member (R13).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, Incarnation, MemberName},
@@ -12,35 +11,30 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Allowance, Counted, Law, Ledger, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct Monotone {
     ledger: Ledger,
-    /// The latest incarnation that each process has seen of each other process, and whether data was lost since.
-    told: BTreeMap<(BootId, BootId), (Incarnation, bool)>,
+    /// The latest incarnation that each process has seen of each other process.
+    told: BTreeMap<(BootId, BootId), Incarnation>,
     /// The record that each process had for each child at the last steady-state check.
     known: BTreeMap<(BootId, ChildId), Stamp>,
-    /// The member name of each process, and whether data was lost since its start.
-    names: BTreeMap<BootId, (MemberName, bool)>,
+    /// The member name of each process.
+    names: BTreeMap<BootId, MemberName>,
     /// The member name used by each extra host that runs a duplicate of a member.
     machines: BTreeMap<MemberName, MemberName>,
 }
 
 impl Monotone {
     fn check_view(&self, host: &MemberName, members: &[BootId]) -> Result<(), Violation> {
-        let mut seen = BTreeMap::new();
-        for (name, is_lost) in members.iter().filter_map(|boot| self.names.get(boot)) {
-            let is_unique = !seen.contains_key(name);
-            let are_others_lost = seen.entry(name).or_insert(*is_lost);
-            if !self
-                .ledger
-                .accepts(is_unique, Allowance::DataLoss.when(*is_lost || *are_others_lost))
-            {
+        let mut seen = BTreeSet::new();
+        for name in members.iter().filter_map(|boot| self.names.get(boot)) {
+            self.ledger.count();
+            if !seen.insert(name) {
                 return self.broken(None, format_args!("{host} sees two processes named {name}"));
             }
-            *are_others_lost &= is_lost;
         }
         Ok(())
     }
@@ -59,25 +53,20 @@ impl Law for Monotone {
 
     fn on_fact(&mut self, _: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            // After data loss, incarnations may restart and the store no longer knows which process
-            // has a name.
-            Fact::DataLost { .. } => {
-                self.told.values_mut().for_each(|(_, is_lost)| *is_lost = true);
-                self.names.values_mut().for_each(|(_, is_lost)| *is_lost = true);
-            }
             Fact::Twin { host, name } => drop(self.machines.insert(host.clone(), name.clone())),
             Fact::Booted { host, boot } => {
                 let name = self.machines.get(host).unwrap_or(host);
-                self.names.insert(*boot, (name.clone(), false));
+                self.names.insert(*boot, name.clone());
             }
             Fact::Views { host, members } => return self.check_view(host, members),
             _ => {}
         }
         let Fact::Sees { host, boot, incarnation, status: Some(_) } = fact else { return Ok(()) };
         let Some(reader) = picture.hosts.get(host) else { return Ok(()) };
-        let before = self.told.insert((reader.boot, *boot), (*incarnation, false));
-        let Some((before, is_lost)) = before else { return Ok(()) };
-        if self.ledger.accepts(before <= *incarnation, Allowance::DataLoss.when(is_lost)) {
+        let before = self.told.insert((reader.boot, *boot), *incarnation);
+        let Some(before) = before else { return Ok(()) };
+        self.ledger.count();
+        if before <= *incarnation {
             return Ok(());
         }
         self.broken(
@@ -125,8 +114,6 @@ mod tests {
         world.see(&told(3)).unwrap();
         world.see(&told(3)).unwrap();
         assert!(world.see(&told(2)).is_err());
-        world.see(&Fact::DataLost { held: Vec::new() }).unwrap();
-        world.see(&told(1)).unwrap();
     }
 
     #[test]

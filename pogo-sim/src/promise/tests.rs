@@ -6,8 +6,8 @@ use pogo_core::{
 use super::{UserEvent::*, *};
 
 const SINGLETON: &str = "set backend=store\nset mode=strict\n0 boot m0\n0 boot m1\n9 fail c0\n";
-const AVAILABLE: &str = "set backend=gossip\nset disks=true\n0 boot m0\n9 cut m0\n";
-const FAULTLESS: &str = "0 boot m0\n0 boot m1\n9 drain m0 100ms\n";
+const AVAILABLE: &str = "set backend=gossip\nset disks=true\n0 boot m0\n1 start m0 c0\n9 cut m0\n";
+const FAULTLESS: &str = "0 boot m0\n0 boot m1\n1 start m0 c0\n9 drain m0 100ms\n";
 const WIPE: &str =
     "set backend=store\nset mode=strict\n0 boot m0\n0 boot m1\n9000 store wipe\n60000 heal\n";
 

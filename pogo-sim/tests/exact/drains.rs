@@ -34,12 +34,25 @@ pub(crate) fn result_lists_each_child_as_moved() {
     }
 }
 
-#[test]
-fn drain_ends_at_its_deadline_although_the_children_ignore_it() {
-    let outcome = drain("hub", 0, "stop=ignore grace=60000ms");
-    let ends = times(&outcome, |fact| matches!(fact, Fact::Stopped { .. }));
+/// Returns the time at which the first member exits.
+fn first_exit(outcome: &Outcome) -> Timestamp {
+    times(outcome, |fact| matches!(fact, Fact::Stopped { .. }))[0]
+}
 
-    assert!((at(20_000)..at(29_000)).contains(&ends[0]), "{ends:?}");
+#[test]
+fn drain_ends_at_its_deadline_although_the_successors_are_not_ready() {
+    let workload =
+        format!("3000 start m0 {} start=4000ms\n8000 drain m0 2000ms\n40000 heal", ids(12));
+    let exit = first_exit(&run(&(three("hub", "") + &workload)));
+
+    assert!((at(10_000)..at(10_500)).contains(&exit), "{exit:?}");
+}
+
+#[test]
+fn child_that_ignores_a_drain_gets_its_grace_period_even_beyond_the_deadline() {
+    let exit = first_exit(&drain("hub", 0, "stop=ignore grace=60000ms"));
+
+    assert!((at(68_000)..at(68_500)).contains(&exit), "{exit:?}");
 }
 
 #[test]
