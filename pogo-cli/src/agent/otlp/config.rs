@@ -90,7 +90,7 @@ fn endpoint(url: &str, is_base: bool) -> Result<(String, String), &'static str> 
 
 fn header(entry: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = entry.split_once('=')?;
-    let mut value = HeaderValue::try_from(percent_decode(value.trim()).ok()?).ok()?;
+    let mut value = HeaderValue::try_from(percent_decode(value.trim()).ok()?.into_bytes()).ok()?;
     value.set_sensitive(true);
     Some((name.trim().parse().ok()?, value))
 }
