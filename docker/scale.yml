@@ -7,7 +7,8 @@ services:
     environment:
       # Each member is named after its container's host name. The service name resolves to all running replicas, so
       # any of them can restart.
-      POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo.key&preset=local
+      # Replicas have no volume of their own, so the children are forgotten if all of them stop. `accept_loss` allows that.
+      POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo.key&preset=local&accept_loss=yes
       POGO_HTTP: 0.0.0.0:7900
       POGO_HTTP_TOKEN: ${POGO_HTTP_TOKEN:?run docker/prepare.sh first}
     volumes:

@@ -1,8 +1,8 @@
 //! A counter that runs on one member and is incremented by all of them. Run these in two terminals:
 //!
 //! ```text
-//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7946?name=a'
-//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7946?name=a&data=target/counter-gossip-a'
+//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7947?name=b&data=target/counter-gossip-b&seeds=127.0.0.1:7946'
 //! ```
 //!
 //! `examples/README.md` has the URLs for the other backends, and explains the second argument.

@@ -18,7 +18,7 @@ from pathlib import Path
 
 BATCH = 10_000
 TOKEN = secrets.token_hex(16)
-ENVIRONMENT = {"POGO_LOG": "error", "POGO_HTTP_TOKEN": TOKEN}
+ENVIRONMENT = {"POGO_LOG": "error", "POGO_ACCEPT_LOSS": "yes", "POGO_HTTP_TOKEN": TOKEN}
 TIMEOUT_SECONDS = 600
 
 

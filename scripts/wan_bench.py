@@ -129,7 +129,7 @@ class Trial:
         host = self.network.add_host(region)
         base = self.network.directory / f"region{region}-{self.network.hosts}"
         base.with_suffix(".key").write_text(keys)
-        url = f"{self.backend}://0.0.0.0?{KEY_PARAMETER[self.backend]}={base}.key&preset=wan"
+        url = f"{self.backend}://0.0.0.0?{KEY_PARAMETER[self.backend]}={base}.key&preset=wan&accept_loss=yes"
         if self.live:
             url += "&form=never&seeds=" + ",".join(agent.host.address for agent in self.live[-REGIONS:])
         command = host.command(self.options.pogo, "agent", "--name", base.name, "--backend", url)

@@ -1,8 +1,8 @@
 //! A job that runs once per due time, on one of the members.
 //!
 //! ```text
-//! cargo run -p pogo-examples --features schedule --example scheduled_job -- 'gossip://127.0.0.1:7946?name=a'
-//! cargo run -p pogo-examples --features schedule --example scheduled_job -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --features schedule --example scheduled_job -- 'gossip://127.0.0.1:7946?name=a&data=target/report-a'
+//! cargo run -p pogo-examples --features schedule --example scheduled_job -- 'gossip://127.0.0.1:7947?name=b&data=target/report-b&seeds=127.0.0.1:7946'
 //! ```
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 

@@ -6,8 +6,8 @@
 //! ```console
 //! $ cargo run -p pogo-examples --example service_monitor
 //! $ cargo run -p pogo-examples --features etcd --example service_monitor -- etcd://127.0.0.1:2379/example
-//! $ cargo run -p pogo-examples --example service_monitor -- 'gossip://127.0.0.1:7001?seeds=127.0.0.1:7001' \
-//!       'gossip://127.0.0.1:7002?seeds=127.0.0.1:7001' 'gossip://127.0.0.1:7003?seeds=127.0.0.1:7001'
+//! $ cargo run -p pogo-examples --example service_monitor -- 'gossip://127.0.0.1:7001?seeds=127.0.0.1:7001&accept_loss=yes' \
+//!       'gossip://127.0.0.1:7002?seeds=127.0.0.1:7001&accept_loss=yes' 'gossip://127.0.0.1:7003?seeds=127.0.0.1:7001&accept_loss=yes'
 //! ```
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]

@@ -25,7 +25,7 @@ async fn main() -> Exit {
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:3000".into());
     let pool = PgPool::connect(&database).await?;
     let listener = TcpListener::bind(address).await?;
-    pogo::postgres::migrate(&backend).await?;
+    pogo::prepare(&backend).await?;
 
     // Each closure owns a clone of the pool, and gives a further clone to each run.
     let load_currencies = {

@@ -13,7 +13,7 @@
 //!
 //! ```text
 //! echo '{"tenants": ["acme", "globex"], "batch": 1}' > tenants.json
-//! cargo run -p pogo-examples --features http,sqlx --example tenants -- 'gossip://127.0.0.1:7946?quorum=1'
+//! cargo run -p pogo-examples --features http,sqlx --example tenants -- 'gossip://127.0.0.1:7946?quorum=1&data=target/tenants'
 //! ```
 //!
 //! Put a password into `PGPASSWORD`. For TLS to the service's database, enable a TLS feature of sqlx. `LISTEN` sets the HTTP

@@ -1,9 +1,9 @@
 //! Wallets as entities. Each member reads commands from its standard input, and can reach every wallet.
 //!
 //! ```text
-//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7946?name=a&quorum=2'
-//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7947?name=b&quorum=2&seeds=127.0.0.1:7946'
-//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7948?name=c&quorum=2&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7946?name=a&data=target/wallet-a&quorum=2'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7947?name=b&data=target/wallet-b&quorum=2&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7948?name=c&data=target/wallet-c&quorum=2&seeds=127.0.0.1:7946'
 //! ```
 //!
 //! Run each in its own terminal; a request needs two running members. A wallet refuses a transfer that would take it above

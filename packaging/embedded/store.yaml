@@ -6,7 +6,7 @@
 #         --from-file=ca.pem --from-file=password=password.txt
 #
 # Before the first start, run the SQL that `pogo schema --cluster pogo` prints. Keep lossless=yes only if no failover of
-# your database loses a commit. For etcd or Redis, change the URL, and add new=yes for the first start only.
+# your database loses a commit. For etcd or Redis, change the URL, and run `pogo init` once.
 apiVersion: v1
 kind: Service
 metadata:

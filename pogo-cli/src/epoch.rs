@@ -68,7 +68,7 @@ impl EpochError {
 /// # Errors
 /// Returns [`EpochError`] if the backend has no epoch or the request fails.
 pub(crate) async fn run(args: EpochArgs) -> Result<(), EpochError> {
-    let epoch = epoch(&args).await?;
+    let epoch = read_or_raise(&args).await?;
     let text = match (args.json, epoch) {
         (true, epoch) => json!({ "epoch": epoch }).to_string(),
         (false, Some(epoch)) => epoch.to_string(),
@@ -77,7 +77,8 @@ pub(crate) async fn run(args: EpochArgs) -> Result<(), EpochError> {
     Ok(writeln!(io::stdout(), "{text}")?)
 }
 
-async fn epoch(args: &EpochArgs) -> Result<Option<u64>, EpochError> {
+/// Returns the epoch, after raising it if `args` ask for that.
+pub(crate) async fn read_or_raise(args: &EpochArgs) -> Result<Option<u64>, EpochError> {
     // Opening the backend may block on reading files named in the URL.
     let url = args.backend.clone();
     let opening = tokio::task::spawn_blocking(move || AllBackends::open(&url));

@@ -25,7 +25,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Inspect children", &["lookup", "explain", "state", "export", "history", "events"]),
     ("Manage members", &["members", "cordon", "uncordon", "plan", "drain", "wait", "forget"]),
-    ("Set up and back up", &["snapshot", "keygen", "peer-id", "schema", "epoch", "completions"]),
+    (
+        "Set up and back up",
+        &["snapshot", "keygen", "peer-id", "init", "schema", "epoch", "completions"],
+    ),
     ("Try and test", &["demo", "bench", "sim"]),
 ];
 

@@ -13,6 +13,7 @@ mod client;
 mod completions;
 mod epoch;
 mod help;
+mod init;
 mod interrupts;
 mod keygen;
 mod lab;

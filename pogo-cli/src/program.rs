@@ -20,6 +20,7 @@ use crate::{
     completions::{self, CompletionsArgs},
     epoch::{self, EpochArgs},
     help,
+    init::{self, InitArgs},
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
     lab::{
@@ -88,6 +89,7 @@ enum Command {
     Snapshot(client::snapshot::SnapshotCommand),
     Keygen(KeygenArgs),
     PeerId(PeerIdArgs),
+    Init(InitArgs),
     Schema(SchemaArgs),
     Epoch(EpochArgs),
     Completions(CompletionsArgs),
@@ -152,6 +154,10 @@ pub fn main(build: Build) -> ExitCode {
         Command::Completions(args) => match completions::run(&args, definition()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, false),
+        },
+        Command::Init(args) => match run(init::run(args)) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::Schema(args) => print_schema(&args),
         Command::Epoch(args) => match run(epoch::run(args)) {

@@ -131,6 +131,7 @@ impl World {
             metadata: MemberMetadata::default(),
             within: self.step_timeout() / 2,
             clock: Arc::<TestClock>::clone(&self.clock),
+            needs_durability: false,
         })
     }
 

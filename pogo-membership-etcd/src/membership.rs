@@ -73,6 +73,7 @@ impl Membership for EtcdMembership {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk);
+        capabilities.accepts_loss = self.config.accepts_loss;
         capabilities.dumps = true;
         capabilities.expels = true;
         capabilities.failover =

@@ -31,6 +31,7 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `domain=NAME` | Expected name in server certificates, if not the host name (`etcds`) |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
+/// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `compact=10m` | Discards history of this age, on the whole server. Off by default |
 /// | `quota=2GiB` | The quota of servers before version 3.6, for the warning that the store is filling |
 /// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
@@ -96,6 +97,7 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
     let (name, naming) = url.member()?;
     let ttl = url.seconds("ttl")?;
     let new = url.choice("new", &[("yes", true)])?;
+    let accepts_loss = url.accepts_loss()?;
     let login = Login::take(&mut url);
     let files = TlsFiles::take(&mut url);
     let calls = CallsUrl::take(&mut url);
@@ -123,6 +125,7 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
         files.refuse(&scheme, "etcds")?;
     }
 
+    config.accepts_loss = accepts_loss;
     if new == Some(true) {
         config = config.new_store();
     }

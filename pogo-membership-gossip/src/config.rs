@@ -44,6 +44,7 @@ pub struct GossipConfig {
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
     pub(crate) role: Role,
+    pub(crate) accepts_loss: bool,
 }
 
 /// Invalid or conflicting gossip settings.
@@ -98,6 +99,7 @@ impl GossipConfig {
             data: None,
             quorum: None,
             role: Role::Voter,
+            accepts_loss: false,
         }
     }
 

@@ -97,9 +97,11 @@ impl Membership for GossipMembership {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
+        let mut capabilities =
+            driver::capabilities(&self.config.timing, self.config.data.as_ref(), self.config.role);
         self.config.effective_timing().apply_failover(self.config.failover, &mut capabilities);
         capabilities.quorum = self.config.quorum;
+        capabilities.accepts_loss = self.config.accepts_loss;
         capabilities
     }
 

@@ -35,7 +35,8 @@ use crate::{
 /// | `failover=2s` | Runs this member's children elsewhere that long after it fails; see [`GossipConfig::failover`]. From 2 to 60 s. |
 /// | `advertise=HOST:PORT` | The address that other members connect to. Default: detected automatically. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
-/// | `data=DIR` | Directory that persists shared records across a restart of all members. |
+/// | `data=DIR` | Directory that persists shared records across a restart of all members. A voter that stores state needs it. |
+/// | `accept_loss=yes` | Lifts the refusals that protect stored state. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
 /// | `voter=no` | Keeps this member out of every quorum, so that it can come and go freely. |
 ///
@@ -87,6 +88,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     let data = url.take("data");
     skip_handshake_choice(&mut url, "legacy_handshake")?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
+    config.accepts_loss = url.accepts_loss()?;
     if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
         config = config.non_voter();
     }

@@ -36,6 +36,7 @@ pub(crate) const NAME: &str = "libp2p";
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
 pub struct Libp2pConfig {
     pub(crate) listen: Vec<Multiaddr>,
     pub(crate) bootstrap: Vec<PeerAddress>,
@@ -54,6 +55,7 @@ pub struct Libp2pConfig {
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
     pub(crate) role: Role,
+    pub(crate) accepts_loss: bool,
 }
 
 /// Invalid or conflicting libp2p settings.
@@ -130,6 +132,7 @@ impl Libp2pConfig {
             data: None,
             quorum: None,
             role: Role::Voter,
+            accepts_loss: false,
         })
     }
 

@@ -36,7 +36,8 @@ use crate::{
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
 /// | `failover=4s` | Runs this member's children elsewhere that long after it fails; see [`Libp2pConfig::failover`]. From 4 to 60 s. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no peer responds. Default: `alone`. |
-/// | `data=DIR` | Directory that persists shared records across a restart of all members. |
+/// | `data=DIR` | Directory that persists shared records across a restart of all members. A voter that stores state needs it. |
+/// | `accept_loss=yes` | Lifts the refusals that protect stored state. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
 /// | `voter=no` | Keeps this member out of every quorum, so that it can come and go freely. |
 #[derive(Debug)]
@@ -75,6 +76,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, Ba
     let open = url.choice("open", &[("yes", true)])?;
     let mdns = url.choice("mdns", &[("yes", true)])?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
+    config.accepts_loss = url.accepts_loss()?;
     if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
         config = config.non_voter();
     }

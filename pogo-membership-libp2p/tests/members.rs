@@ -48,6 +48,7 @@ pub(crate) fn joining(cluster: &str, name: &str) -> Join {
         metadata: MemberMetadata::default(),
         within: WITHIN,
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     }
 }
 

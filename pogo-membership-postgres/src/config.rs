@@ -40,6 +40,7 @@ pub struct PostgresConfig {
     pub(crate) is_lossless: bool,
     pub(crate) accepts_best_effort_claims: bool,
     pub(crate) accepts_lost_rows: bool,
+    pub(crate) accepts_loss: bool,
     pub(crate) calls: Option<CallsConfig>,
 }
 
@@ -107,6 +108,7 @@ impl fmt::Debug for PostgresConfig {
             .field("is_lossless", &self.is_lossless)
             .field("accepts_best_effort_claims", &self.accepts_best_effort_claims)
             .field("accepts_lost_rows", &self.accepts_lost_rows)
+            .field("accepts_loss", &self.accepts_loss)
             .field("calls", &self.calls)
             .finish_non_exhaustive()
     }

@@ -28,6 +28,8 @@ use crate::{
 
 /// A margin for expiring a lease on a busy machine, and for the next poll of the log.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
+const NO_FSYNC: &str =
+    "the server has `fsync = off`, so a crash of its machine can lose commits: set `fsync = on`";
 
 /// The PostgreSQL membership backend. See [`PostgresConfig`] for an example.
 #[derive(Debug)]
@@ -69,6 +71,8 @@ impl Membership for PostgresMembership {
             if self.config.is_lossless { Guarantee::Linearizable } else { Guarantee::BestEffort };
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, guarantee, *lock(&self.durability));
+        capabilities.loss_risk = (capabilities.durability < Durability::Disk).then_some(NO_FSYNC);
+        capabilities.accepts_loss = self.config.accepts_loss;
         capabilities.rows = true;
         capabilities.dumps = true;
         capabilities.expels = true;

@@ -32,6 +32,7 @@ const MAX_TTL: Duration = Duration::from_secs(600);
 /// # Ok::<(), pogo_membership_redis::RedisConfigError>(())
 /// ```
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
 pub struct RedisConfig {
     pub(crate) addresses: Vec<Address>,
     pub(crate) discovered: Discovered,
@@ -45,7 +46,8 @@ pub struct RedisConfig {
     pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
     pub(crate) accepts_best_effort_claims: bool,
-    pub(crate) replicas: u16,
+    pub(crate) accepts_loss: bool,
+    pub(crate) replicas: Option<u16>,
     pub(crate) quota_bytes: Option<u64>,
     pub(crate) calls: Option<CallsConfig>,
 }
@@ -104,7 +106,8 @@ impl RedisConfig {
             verifies_server: true,
             is_new_store: false,
             accepts_best_effort_claims: false,
-            replicas: 0,
+            accepts_loss: false,
+            replicas: None,
             quota_bytes: None,
             calls: None,
         })
@@ -173,13 +176,14 @@ impl RedisConfig {
         self
     }
 
-    /// Sets how many replicas must acknowledge each write and lease renewal. The default is 0.
+    /// Sets how many replicas must acknowledge each write and lease renewal. By default, a member that stores state
+    /// waits for a majority of the most servers that the cluster has seen, and any other member for none.
     ///
     /// A primary that reaches fewer replicas then acknowledges no write, and serves no read after the member's lease has
     /// expired. The user needs permission for `WAIT`.
     #[must_use]
     pub const fn replicas(mut self, count: u16) -> Self {
-        self.replicas = count;
+        self.replicas = Some(count);
         self
     }
 
@@ -222,6 +226,7 @@ impl fmt::Debug for RedisConfig {
             .field("verifies_server", &self.verifies_server)
             .field("is_new_store", &self.is_new_store)
             .field("accepts_best_effort_claims", &self.accepts_best_effort_claims)
+            .field("accepts_loss", &self.accepts_loss)
             .field("replicas", &self.replicas)
             .field("quota_bytes", &self.quota_bytes)
             .field("calls", &self.calls)

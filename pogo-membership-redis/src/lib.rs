@@ -20,6 +20,7 @@ mod cluster;
 mod config;
 mod connect;
 mod discovery;
+mod durability;
 mod epoch;
 mod error;
 mod keys;

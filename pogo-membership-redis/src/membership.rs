@@ -1,6 +1,9 @@
 //! The Redis implementation of [`Membership`].
 
-use std::{sync::Mutex, time::Duration};
+use std::{
+    sync::{Mutex, OnceLock},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use pogo_core::{
@@ -18,7 +21,13 @@ use pogo_core::{
 use pogo_net::calls::Calls;
 
 use crate::{
-    Epoch, LOG, NAME, config::RedisConfig, connect::Connection, keys::Keys, server_info::Server,
+    Epoch, LOG, NAME,
+    config::RedisConfig,
+    connect::Connection,
+    durability::{Learned, assess},
+    error::read_error,
+    keys::Keys,
+    server_info::Server,
     store::Store,
 };
 
@@ -33,6 +42,9 @@ pub struct RedisMembership {
     retained: RetainedStates,
     /// The durability that the server last reported.
     durability: Mutex<Option<Durability>>,
+    /// The result of the latest join that has needed durability.
+    loss_risk: Mutex<Option<&'static str>>,
+    learned: OnceLock<Learned>,
     calls: Calls,
     progress: JoinProgress,
 }
@@ -44,6 +56,8 @@ impl RedisMembership {
             config,
             retained: RetainedStates::new(),
             durability: Mutex::new(None),
+            loss_risk: Mutex::new(None),
+            learned: OnceLock::new(),
             calls: Calls::new(NAME),
             progress: JoinProgress::new(),
         }
@@ -74,6 +88,8 @@ impl Membership for RedisMembership {
         let durability = lock(&self.durability).unwrap_or(Durability::Server);
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability);
+        capabilities.loss_risk = *lock(&self.loss_risk);
+        capabilities.accepts_loss = self.config.accepts_loss;
         capabilities.dumps = true;
         capabilities.expels = true;
         capabilities.failover =
@@ -110,6 +126,12 @@ impl Membership for RedisMembership {
         let server = Server::of(&connection).await?;
         *lock(&self.durability) = server.durability;
         store.is_cluster |= server.is_cluster;
+
+        if join.needs_durability {
+            store.learned = Some(self.learned.get_or_init(Learned::default).clone());
+            let loss_risk = assess(&store, &connection).await.map_err(read_error)?;
+            *lock(&self.loss_risk) = loss_risk;
+        }
 
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await

@@ -1,40 +1,70 @@
-//! Waits for replicas to acknowledge writes, if `replicas=N` is set.
+//! Waits for the [`Confirmation`] of writes, by replicas or by a sync of the append-only file.
 //!
-//! `WAIT` blocks its connection, and covers the replication stream only up to that connection's last write. A session
-//! therefore sends a *barrier* on a separate connection: a small write, followed by `WAIT`. A barrier covers every earlier
+//! `WAIT` and `WAITAOF` block their connection, and cover the writes only up to that connection's last one. A session
+//! therefore sends a *barrier* on a separate connection: a small write, followed by one of them. A barrier covers every earlier
 //! write on the server, including one that a repeated request has found already stored. Concurrent requests share it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use pogo_core::{membership::MembershipError, store::log_store::StoreError};
-use redis::pipe;
+use redis::{Pipeline, pipe};
 use tokio::sync::Mutex;
 
 use crate::{
     NAME,
-    config::RedisConfig,
     connect::Connection,
+    durability::Confirmation,
     error::{Failure, ambiguous, unavailable},
-    keys::Keys,
+    reply::Reply,
     scripts::PROBE,
     session::Shared,
+    store::Store,
 };
 
-/// Waits until enough replicas have all earlier writes on the server. This blocks `connection`.
-pub(crate) async fn barrier(
-    connection: &Connection,
-    config: &RedisConfig,
-    keys: &Keys,
-) -> Result<(), Failure> {
-    let required = config.replicas;
-    if required == 0 {
-        return Ok(());
-    }
+/// Waits until all earlier writes on the server are confirmed. This blocks `connection`.
+pub(crate) async fn barrier(connection: &Connection, store: &Store) -> Result<(), Failure> {
+    let Some(confirmation) = store.confirmation() else { return Ok(()) };
 
-    let within = config.request_timeout();
-    let keys = keys.script_keys.as_slice();
+    let within = store.config.request_timeout();
+    let keys = store.keys.script_keys.as_slice();
     let mut commands = pipe();
     commands.cmd("EVAL").arg(include_str!("scripts/barrier.lua")).arg(keys.len()).arg(keys);
+
+    match confirmation {
+        Confirmation::Replicas(required) => {
+            wait_for_replicas(connection, commands, required, within).await
+        }
+        Confirmation::Sync => wait_for_sync(connection, commands, within).await,
+    }
+}
+
+async fn wait_for_sync(
+    connection: &Connection,
+    mut commands: Pipeline,
+    within: Duration,
+) -> Result<(), Failure> {
+    commands.cmd("WAITAOF").arg(1).arg(0).arg(within.as_millis().to_string());
+
+    let mut replies = connection.pipeline(&commands, within).await?;
+    let _barriers = replies.number()?;
+    if Reply::of(replies.next().unwrap_or_default())?.number()? == 0 {
+        return Err(Failure::Refused(format!(
+            "the server did not sync its append-only file within {within:?}: check its disk, and set \
+             `appendfsync always` in redis.conf"
+        )));
+    }
+    Ok(())
+}
+
+async fn wait_for_replicas(
+    connection: &Connection,
+    mut commands: Pipeline,
+    required: u16,
+    within: Duration,
+) -> Result<(), Failure> {
     commands.cmd("WAIT").arg(required).arg(within.as_millis().to_string());
 
     let mut replies = connection.pipeline(&commands, within).await.map_err(|failure| {
@@ -43,7 +73,7 @@ pub(crate) async fn barrier(
         }
         if let Failure::Misconfigured(reason) = failure {
             return Failure::Misconfigured(format!(
-                "`replicas={required}` needs `WAIT`, which some managed services lack: remove `replicas`, or use \
+                "`replicas={required}` needs `WAIT`, which some managed services lack: set `replicas=0`, or use \
                  another server; {reason}"
             ));
         }
@@ -58,7 +88,7 @@ pub(crate) async fn barrier(
     if count < i64::from(required) {
         return Err(Failure::Refused(format!(
             "too few replicas acknowledged within {within:?} ({count} of `replicas={required}`): check \
-             `INFO replication` on the primary, or lower `replicas`"
+             `INFO replication` on the primary, or set a lower `replicas` in the URL"
         )));
     }
     Ok(())
@@ -83,7 +113,7 @@ struct State {
 
 /// Like [`barrier`], but does not block the session's connection `main`.
 pub(crate) async fn shared_barrier(shared: &Shared, main: &Connection) -> Result<(), Failure> {
-    if shared.store.config.replicas == 0 {
+    if shared.store.confirmation().is_none() {
         return Ok(());
     }
 
@@ -106,7 +136,7 @@ impl State {
             Some(connection) => connection,
             empty @ None => empty.insert(Box::new(Box::pin(open_beside(shared, main)).await?)),
         };
-        barrier(connection, &shared.store.config, &shared.store.keys).await
+        barrier(connection, &shared.store).await
     }
 }
 
@@ -115,7 +145,7 @@ impl State {
 /// After a failover, the same address can lead to the new primary, whose barriers do not cover writes on the old one.
 pub(crate) async fn open_beside(shared: &Shared, main: &Connection) -> Result<Connection, Failure> {
     let other = main.another(&shared.store.config, &shared.store.keys).await?;
-    if shared.store.config.replicas == 0 {
+    if shared.store.confirmation().is_none() {
         return Ok(other);
     }
 
@@ -153,7 +183,7 @@ pub(crate) async fn replicated<T>(
 
 /// Checks, after a read, that the server has reached its replicas within the lease period.
 pub(crate) fn check_lease(shared: &Shared) -> Result<(), MembershipError> {
-    if shared.store.config.replicas > 0 && shared.clock.now().mono >= shared.lease_deadline() {
+    if shared.store.awaits_replicas() && shared.clock.now().mono >= shared.lease_deadline() {
         return Err(unavailable(
             "this member's lease has expired, so the server may no longer be the primary",
         ));

@@ -24,6 +24,7 @@ use crate::{
     address::Servers,
     cluster::track_nodes,
     connect::Connection,
+    durability::{count_replicas, track_replicas},
     error::{read_error, write_error},
     quota,
     records::{claim, dumped, in_order, stored_record},
@@ -53,7 +54,9 @@ impl SessionRequests for Store {
     ) -> Result<(), StoreError> {
         let arguments = session_args(&shared.caller(link));
         connection.run(&REGISTER_CONNECTION, &shared.store.keys, arguments).await?;
-        if shared.store.config.replicas > 0 {
+        // An operator may have lowered the number of replicas, because the session cannot continue with it.
+        count_replicas(&shared.store, connection).await?;
+        if shared.store.awaits_replicas() {
             renew_once(shared, connection, link).await?;
         }
         Ok(())
@@ -73,6 +76,7 @@ impl SessionRequests for Store {
         tokio::select! {
             failure = topology => failure.into(),
             Err(failure) = quota::monitor(shared, connection) => failure.into(),
+            Err(failure) = track_replicas(&shared.store, connection) => failure.into(),
         }
     }
 
@@ -94,7 +98,11 @@ impl SessionRequests for Store {
         shared: &'a Shared,
         write: BoxFuture<'a, Result<T, MembershipError>>,
     ) -> BoxFuture<'a, Result<T, MembershipError>> {
-        if shared.store.config.replicas == 0 { write } else { Box::pin(replicated(shared, write)) }
+        if shared.store.confirmation().is_none() {
+            write
+        } else {
+            Box::pin(replicated(shared, write))
+        }
     }
 
     fn check_read(shared: &Shared) -> Result<(), MembershipError> {

@@ -52,6 +52,8 @@ scripts! {
     READ_GENERATION: "scripts/read_generation.lua",
     /// Replaces the nonce that identifies the server to a member.
     PROBE: "scripts/probe.lua",
+    /// Reads or changes the number of replicas that writes wait for.
+    REQUIRE_REPLICAS: "scripts/require_replicas.lua",
     /// Starts a new store generation.
     SET_GENERATION: "scripts/members.lua" "scripts/set_generation.lua",
 }

@@ -30,6 +30,7 @@ use crate::{
     address::Servers,
     config::RedisConfig,
     connect::Connection,
+    durability::Learned,
     error::FULL,
     keys::{Keys, mark},
     quota::Usage,
@@ -47,6 +48,8 @@ pub(crate) struct Store {
     pub(crate) keys: Keys,
     pub(crate) lanes: Lanes<Connection>,
     pub(crate) usage: Usage,
+    /// `None` unless the member needs durability.
+    pub(crate) learned: Option<Learned>,
     /// Whether the server is a node of a Redis Cluster.
     pub(crate) is_cluster: bool,
     /// The next label for a log entry. It starts at a random number.
@@ -64,6 +67,7 @@ impl Store {
             keys: Keys::new(cluster, scope),
             lanes: Lanes::default(),
             usage: Usage::default(),
+            learned: None,
             is_cluster: config.servers == Servers::Cluster,
             label: random_u64(NAME)?.into(),
         })
@@ -129,7 +133,7 @@ impl LogStore for Store {
     }
 
     async fn replicate(&self, connection: &Connection) -> Result<(), StoreError> {
-        Ok(barrier(connection, &self.config, &self.keys).await?)
+        Ok(barrier(connection, self).await?)
     }
 
     async fn read_generation(

@@ -45,7 +45,8 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
 /// | `accept_best_effort_claims=yes` | Allows strict children, although a failover of Redis can lose their claims |
-/// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. Defaults to 0 |
+/// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. See [`RedisConfig::replicas`] for the default |
+/// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
 /// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
@@ -234,10 +235,11 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
     Ok(servers)
 }
 
-fn replicas(url: &mut BackendUrl) -> Result<u16, BackendError> {
+fn replicas(url: &mut BackendUrl) -> Result<Option<u16>, BackendError> {
     let why = "invalid `replicas`: expected a number from 0 to 65535, as in `replicas=1`";
     url.take("replicas")
-        .map_or(Ok(0), |text| text.parse())
+        .map(|text| text.parse())
+        .transpose()
         .map_err(|_invalid| setting(url.scheme(), why))
 }
 
@@ -263,6 +265,7 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     let quota = url.take("quota");
     let calls = CallsUrl::take(&mut url);
     let replicas = replicas(&mut url)?;
+    let accepts_loss = url.accepts_loss()?;
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
@@ -273,7 +276,7 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
         return Err(setting(&scheme, "Redis Cluster supports only database 0"));
     }
 
-    config = config.database(database).replicas(replicas);
+    config = RedisConfig { accepts_loss, replicas, ..config.database(database) };
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }

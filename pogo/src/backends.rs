@@ -104,7 +104,7 @@ fn postgres(url: &str) -> Result<Backend, BackendError> {
 }
 
 #[cfg(not(any(feature = "postgres", feature = "postgres-ring")))]
-fn postgres(_url: &str) -> Result<Backend, BackendError> {
+pub(crate) fn postgres(_url: &str) -> Result<Backend, BackendError> {
     Err(BackendError::NotBuiltIn { scheme: "postgres".to_owned(), feature: "postgres" })
 }
 

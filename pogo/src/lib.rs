@@ -15,6 +15,7 @@ mod call_all;
 pub mod http;
 mod metrics;
 mod modules;
+mod prepare;
 
 pub use pogo_core::{
     id::{ChildId, FencingToken},
@@ -29,6 +30,7 @@ pub use pogo_core::{
 pub use self::{
     call_all::SupervisorExt,
     modules::{backend, child, cluster, error, monitor, snapshot},
+    prepare::prepare,
 };
 
 // Second paths to two modules of `backend`, which programs written after the examples of 0.8.0 use.

@@ -60,7 +60,7 @@ pub mod error {
         spec::{AppStatusError, SpecError},
     };
 
-    pub use crate::call_all::CallAllError;
+    pub use crate::{call_all::CallAllError, prepare::PrepareError};
 }
 
 /// Types for implementing a custom backend, and for selecting it by URL.

@@ -5,6 +5,7 @@
 //! lead to the same shutdown path. Signals are handled at every stage.
 
 mod container_init;
+mod data_directory;
 mod expulsion;
 mod lifecycle;
 mod log;
@@ -211,7 +212,9 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let interface = Interface::new(address, http.clone());
     let server = interface.serve(listener);
 
+    let backend = data_directory::with_default(&settings.backend, settings.name.as_deref());
     let builder = builder(&args, &settings, programs, spans, board);
+    let builder = builder.backend(expulsion::backend_url(&backend));
     let builder = if args.wallets { builder.kind(Wallet::kind()) } else { builder };
     #[cfg(feature = "postgres")]
     let builder = args.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));
@@ -224,7 +227,8 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     drop(tokio::spawn(otlp::export(supervisor.clone(), metrics.clone())));
     interface.open(supervisor.over());
     let reload = Reload { args, settings, http, interface, policy, supervisor: supervisor.clone() };
-    let agent = RunningAgent { supervisor, shutdown, scheme, address, hangups };
+    let is_volatile = is_volatile(&backend);
+    let agent = RunningAgent { supervisor, shutdown, scheme, address, hangups, is_volatile };
     let departure = finish(agent.run(reload).await?);
     if departure != Departure::Cut {
         server.stop().await;
@@ -239,14 +243,14 @@ struct RunningAgent {
     scheme: &'static str,
     address: SocketAddr,
     hangups: Hangups,
+    is_volatile: bool,
 }
 
 impl RunningAgent {
     /// Prints the ready line, then handles reloads until shutdown.
     async fn run(self, reload: Reload) -> Result<End, AgentError> {
         let Reload { args, settings, .. } = &reload;
-        let Self { supervisor, shutdown, scheme, address, hangups } = self;
-        let is_volatile = is_volatile(&settings.backend);
+        let Self { supervisor, shutdown, scheme, address, hangups, is_volatile } = self;
         let drain = args.drain_timeout().unwrap_or_else(|| supervisor.drain_timeout());
         let lifecycle = Lifecycle::new(supervisor.clone(), shutdown.clone(), drain, is_volatile);
         if let Some(end) = lifecycle.until_ready().await {
@@ -338,7 +342,6 @@ fn builder(
 ) -> pogo::Builder {
     let monitor = ServiceMonitor { board, ..ServiceMonitor::default() };
     let mut builder = Supervisor::builder(args.scope.as_str())
-        .backend(expulsion::backend_url(&settings.backend))
         .weight(settings.weight)
         .version(env!("CARGO_PKG_VERSION"))
         .children(settings.children.clone())

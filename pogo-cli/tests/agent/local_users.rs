@@ -23,6 +23,7 @@ fn agent(url: &str, log: &Path, waiver: &str) -> Command {
         .args(["agent", "--json", "--http", "127.0.0.1:0", "--backend", url, "--name"])
         .arg(name);
     command.env_clear().env("POGO_HTTP_TOKEN", "made-up-token").env(WAIVER, waiver);
+    command.env("POGO_ACCEPT_LOSS", "yes");
     command.current_dir("/").stderr(File::create(log).unwrap());
     command
 }

@@ -6,6 +6,7 @@ mod calls;
 mod client;
 #[cfg(unix)]
 mod command;
+mod data_directory;
 #[cfg(target_os = "linux")]
 mod deploys;
 mod documented_scan;

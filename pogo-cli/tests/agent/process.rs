@@ -13,7 +13,7 @@ use serde_json::Value;
 /// The timeout for all waits in these tests.
 pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 
-/// Builds a `pogo` command that does not inherit Pogo's environment variables.
+/// Builds a `pogo` command that does not inherit Pogo's environment variables. An agent gets the waiver for lost data.
 pub(crate) fn pogo(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pogo"));
     for variable in [
@@ -26,7 +26,12 @@ pub(crate) fn pogo(args: &[&str]) -> Command {
     ] {
         command.env_remove(variable);
     }
-    command.env_remove("POGO_ACCEPT_LOSS");
+    // Agents with one name would otherwise share a data directory.
+    if args.first() == Some(&"agent") {
+        command.env("POGO_ACCEPT_LOSS", "yes");
+    } else {
+        command.env_remove("POGO_ACCEPT_LOSS");
+    }
     command.args(args).stdin(Stdio::null());
     command
 }

@@ -25,6 +25,7 @@ async fn join_old(url: &str) -> (impl Sized + use<>, Session) {
         metadata: MemberMetadata::default(),
         within: Duration::from_secs(15),
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     };
     let session = backend.join(join).await.unwrap();
 

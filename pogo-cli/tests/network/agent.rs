@@ -35,7 +35,7 @@ impl Agent {
     /// Starts `program`, which must be an agent or `exec` one.
     pub(crate) fn run(machine: &Namespace, mut program: Command, base: &Path) -> Self {
         let log = base.with_extension("log");
-        program.env("POGO_LOG", "info");
+        program.env("POGO_LOG", "info").env("POGO_ACCEPT_LOSS", "yes");
         program.stdin(Stdio::null()).stdout(Stdio::null());
         program.stderr(
             fs::File::options().create(true).append(true).open(&log).expect("failed to open file"),

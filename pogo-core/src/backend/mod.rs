@@ -10,16 +10,19 @@ pub(crate) mod key_ring;
 mod reloading;
 mod secrets;
 mod spelling;
+mod state_directory;
 mod url;
 mod user_input;
 mod waiver;
 
 use std::{io, sync::Arc};
 
+pub(crate) use self::waiver::is_loss_accepted;
 pub use self::{
     host::{HostPort, NoHostPort},
     reloading::Reloading,
     secrets::{Login, Tls, TlsFiles, TlsParameters},
+    state_directory::user_state_directory,
     url::{BackendUrl, percent_decode},
     waiver::Waiver,
 };
@@ -166,6 +169,8 @@ impl Backends for MemoryOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
         let mut url = BackendUrl::parse_with_scheme(url, "memory")?;
         let (name, _) = url.member()?;
+        // This backend refuses nothing that the waiver would allow.
+        url.accepts_loss()?;
         // Accept a trailing slash.
         let cluster = percent_decode(url.rest().trim_end_matches('/'))?;
         url.finish()?;

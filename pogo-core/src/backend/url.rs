@@ -176,6 +176,15 @@ impl BackendUrl {
         }
     }
 
+    /// Extracts `accept_loss=yes`, which lifts the refusals that protect stored state.
+    ///
+    /// # Errors
+    /// Returns [`BackendError::Setting`] unless the value is `yes`, `no`, `true` or `false`.
+    pub fn accepts_loss(&mut self) -> Result<bool, BackendError> {
+        let values = [("yes", true), ("true", true), ("no", false), ("false", false)];
+        Ok(self.choice("accept_loss", &values)? == Some(true))
+    }
+
     /// Extracts a parameter that must match one of `values`, ignoring case.
     ///
     /// # Errors

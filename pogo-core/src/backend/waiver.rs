@@ -3,6 +3,7 @@
 use std::env;
 
 use super::user_input::plain;
+use crate::membership::Capabilities;
 
 /// A protection that an operator can turn off by setting a variable to `yes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +27,11 @@ impl Waiver {
     pub fn is_given(self) -> bool {
         env::var(self.variable()).is_ok_and(|value| is_yes(&value))
     }
+}
+
+/// Returns whether the operator has given [`Waiver::Loss`], in the environment or in the URL of `backend`.
+pub(crate) fn is_loss_accepted(backend: &Capabilities) -> bool {
+    backend.accepts_loss || Waiver::Loss.is_given()
 }
 
 fn is_yes(value: &str) -> bool {

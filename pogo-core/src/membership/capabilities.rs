@@ -43,6 +43,12 @@ pub enum Durability {
 pub struct Capabilities {
     /// The durability of acknowledged writes.
     pub durability: Durability,
+    /// Why an ordinary failure would lose acknowledged writes, and how to prevent that. The text follows the word "but".
+    ///
+    /// If it is set before or after the first join, a member that stores state refuses to start.
+    pub loss_risk: Option<&'static str>,
+    /// Whether the operator accepts the loss of acknowledged writes, as with `accept_loss=yes` in a URL.
+    pub accepts_loss: bool,
     /// The consistency of conditional writes (`Expect::Absent` and `Expect::Exactly`).
     pub compare_and_set: Guarantee,
     /// The consistency of claims (lease-backed locks).
@@ -84,6 +90,8 @@ pub struct Capabilities {
     /// The quorum size of a read that needs every member that the reader has not declared failed. Only `memory://` has one,
     /// because its other reads involve no peer.
     pub(crate) every_member: Option<NonZeroU32>,
+    /// Whether a new cluster gets its epoch from an operator, so that a store without one may have been wiped.
+    pub(crate) is_founded_by_operator: bool,
 }
 
 impl Capabilities {
@@ -91,6 +99,8 @@ impl Capabilities {
     pub const fn least(detection: Duration, view_settle: Duration) -> Self {
         Self {
             durability: Durability::Members,
+            loss_risk: None,
+            accepts_loss: false,
             compare_and_set: Guarantee::None,
             claims: Guarantee::None,
             max_value_bytes: 1024 * 1024 + 64 * 1024,
@@ -110,6 +120,7 @@ impl Capabilities {
             detection_without_failover: None,
             primary_side: None,
             every_member: None,
+            is_founded_by_operator: false,
         }
     }
 

@@ -136,6 +136,9 @@ pub struct Join {
     pub within: Duration,
     /// The clock in which deadlines are given.
     pub clock: Arc<dyn Clock>,
+    /// Whether the member stores state, and its operator has not accepted a loss. The backend then waits until each write is
+    /// safe, or sets [`Capabilities::loss_risk`].
+    pub needs_durability: bool,
 }
 
 /// The member name that a join asks for.

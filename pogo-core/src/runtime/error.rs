@@ -109,11 +109,32 @@ pub enum StartError {
     #[error(
         "entities of the kind {kind:?} must be linearizable, which needs quorum mode on {backend}: add `quorum=N` to the \
          URL (1 for a single member, 2 for three members), and do not make them available in `configure`; to accept that a \
-         partition loses acknowledged writes, set POGO_ACCEPT_LOSS=yes"
+         partition loses acknowledged writes, add `accept_loss=yes` or set POGO_ACCEPT_LOSS=yes"
     )]
     NeedsQuorum {
         /// The kind.
         kind: Kind,
+        /// The backend's name.
+        backend: &'static str,
+    },
+    /// The member stores state, and an ordinary failure of its backend would lose acknowledged writes.
+    #[error(
+        "this member stores state, but {reason}. To accept that acknowledged writes can be lost, add `accept_loss=yes` \
+         to the URL or set POGO_ACCEPT_LOSS=yes"
+    )]
+    #[non_exhaustive]
+    MayLoseState {
+        /// The cause and its remedies.
+        reason: &'static str,
+    },
+    /// The member stores state, and the store has neither an epoch nor a child. It is new, or it has lost its data.
+    #[error(
+        "this member stores state, but {backend} has no data of this cluster. If the cluster is new, run \
+         `pogo init --backend URL`, or add `new=yes` to the URL for this start. Otherwise check the URL, or restore the \
+         data as docs/production/recovery.md describes"
+    )]
+    #[non_exhaustive]
+    EmptyStore {
         /// The backend's name.
         backend: &'static str,
     },

@@ -77,6 +77,7 @@ pub fn capabilities(
         max_value_bytes: MAX_VALUE_BYTES,
         collects: true,
         lease_ttl: Some(ttl),
+        is_founded_by_operator: true,
         ..Capabilities::least(ttl + expiry_margin, VIEW_SETTLE)
     }
 }

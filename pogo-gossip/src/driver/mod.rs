@@ -35,7 +35,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ClusterName,
-    membership::{Capabilities, Durability, MembershipError, Stream, Switchboard},
+    membership::{Capabilities, Durability, MembershipError, Role, Stream, Switchboard},
 };
 
 pub(crate) use self::{
@@ -198,7 +198,7 @@ pub struct Settings<C> {
 pub const MAX_QUORUM: u32 = 25;
 
 /// Returns the capabilities of a gossip-based backend. `data` is its data directory, if any.
-pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabilities {
+pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>, role: Role) -> Capabilities {
     let mut capabilities = Capabilities::least(timing.detection, timing.view_settle);
     capabilities.contacts = true;
     // A write may wait for two detection windows if peers fail or links are slow.
@@ -210,6 +210,11 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
     capabilities.quorum_records = true;
     if data.is_some() {
         capabilities.durability = Durability::Disk;
+    } else if matches!(role, Role::Voter) {
+        capabilities.loss_risk = Some(
+            "it has no data directory, so a restart of all members would lose that state: add `data=DIR` to the URL, with \
+             a directory that outlasts restarts and that no other process uses",
+        );
     }
     capabilities
 }

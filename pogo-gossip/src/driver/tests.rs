@@ -199,6 +199,7 @@ async fn join(
         metadata: MemberMetadata::default(),
         within: LONG,
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     };
     timeout(LONG, registry.join(&setup.config, join)).await.unwrap().unwrap()
 }

@@ -4,12 +4,12 @@
 //! controls their own members without any set-up, and other users and proxied visitors do not.
 
 use std::{
-    env,
     fs::DirBuilder,
     io::{self, ErrorKind, Write},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
+use pogo_core::backend::user_state_directory;
 use tempfile::NamedTempFile;
 
 use super::token::{Token, TokenError};
@@ -23,15 +23,8 @@ impl Token {
     /// # Errors
     /// Returns [`TokenError`] if the file cannot be created or read, or if another user has access to it.
     pub fn local() -> Result<Self, TokenError> {
-        let state = state_directory().ok_or(TokenError::NoHome)?;
-        read_or_create(&state.join("pogo"))
+        read_or_create(&user_state_directory().ok_or(TokenError::NoHome)?)
     }
-}
-
-fn state_directory() -> Option<PathBuf> {
-    let configured = env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let default = env::home_dir().map(|home| home.join(".local/state"));
-    configured.into_iter().chain(default).find(|path| path.is_absolute())
 }
 
 fn read_or_create(directory: &Path) -> Result<Token, TokenError> {

@@ -73,6 +73,7 @@ fn joining(cluster: &str, name: &str) -> Join {
         metadata: MemberMetadata::default(),
         within: WITHIN,
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     }
 }
 

@@ -43,6 +43,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `lossless=yes` | Declares that no failover loses a commit, which makes claims linearizable |
 /// | `accept_best_effort_claims=yes` | Allows strict children without `lossless=yes` |
 /// | `accept_lost_rows=yes` | Allows sharded kinds without `lossless=yes`. They keep running after a failover that loses writes, and the status reports the loss |
+/// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `ttl=15s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `password_file=FILE` | A file with only the password. Defaults to the password before `@`, then `POGO_POSTGRES_PASSWORD`, then `PGPASSWORD` |
 /// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. The mode defaults to `verify-full` with `sslrootcert`, to `require` with only `sslcert`, and otherwise to `prefer`. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
@@ -144,6 +145,7 @@ fn read(
     let is_lossless = url.choice("lossless", BOOLEANS)? == Some(true);
     let accepts_claims = url.choice("accept_best_effort_claims", BOOLEANS)? == Some(true);
     let accepts_lost_rows = url.choice("accept_lost_rows", BOOLEANS)? == Some(true);
+    let accepts_loss = url.accepts_loss()?;
     let calls = CallsUrl::take(&mut url);
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
@@ -163,6 +165,7 @@ fn read(
         is_new_store,
         is_lossless,
         accepts_lost_rows,
+        accepts_loss,
         accepts_best_effort_claims: accepts_claims,
         calls: calls.read(NAME)?,
     };

@@ -6,7 +6,7 @@ pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + S
 pub(crate) fn backend_urls() -> Vec<String> {
     let urls: Vec<_> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     if urls.is_empty() {
-        vec!["memory://bench".to_owned(), "gossip://127.0.0.1:0".to_owned()]
+        vec!["memory://bench".to_owned(), "gossip://127.0.0.1:0?accept_loss=yes".to_owned()]
     } else {
         urls
     }

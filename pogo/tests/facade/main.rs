@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod call_all;
+mod durability;
 mod limits;
 mod members;
 mod metrics;
@@ -86,7 +87,7 @@ async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     let error = refusal("memory://x?nmae=a").await;
     assert_eq!(
         error.to_string(),
-        "memory has no parameter \"nmae\"; did you mean \"name\"? expected one of: name"
+        "memory has no parameter \"nmae\"; did you mean \"name\"? expected one of: name, accept_loss"
     );
     assert!(matches!(refusal("memory").await, BackendError::Malformed { .. }));
     assert!(matches!(refusal("memory://x?name=").await, BackendError::Id(_)));

@@ -41,6 +41,10 @@ impl<const C: usize> Entity for Cell<C> {
 
 /// Returns a member of the gossip cluster `name`. Members with equal URLs share an endpoint.
 fn gossip(name: &str, parameters: &str) -> Builder {
+    without_waiver(name, &format!("{parameters}&accept_loss=yes"))
+}
+
+fn without_waiver(name: &str, parameters: &str) -> Builder {
     let url = format!("gossip://127.0.0.1:0?name=auto&cluster={name}{parameters}");
     member(&url).kind(Plain::kind(())).kind(Available::kind(()))
 }
@@ -66,8 +70,11 @@ async fn linearizable_kind_needs_a_valid_quorum() {
     for (parameters, remedy) in
         [("", "add `quorum=N`"), ("&quorum=0", "from 1 to"), ("&quorum=two", "from 1 to")]
     {
-        let error =
-            gossip("refused", parameters).kind(Linearizable::kind(())).start().await.unwrap_err();
+        let error = without_waiver("refused", parameters)
+            .kind(Linearizable::kind(()))
+            .start()
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(remedy), "{error}");
     }
 }

@@ -64,7 +64,8 @@ impl Backend {
         match self {
             Self::Memory(backend) => Arc::new(backend.clone()),
             Self::Gossip(addresses) => {
-                let open = AllBackends::open("gossip://127.0.0.1:0").expect("valid URL");
+                let open =
+                    AllBackends::open("gossip://127.0.0.1:0?accept_loss=yes").expect("valid URL");
                 let latest = Mutex::new(open.membership);
                 Arc::new(Loopback { addresses: Arc::clone(addresses), latest })
             }
@@ -139,7 +140,7 @@ impl Membership for Loopback {
         let (address, seeds) = self.choose();
         let cluster = &join.cluster;
         let seeds = if seeds.is_empty() { seeds } else { format!("&seeds={seeds}") };
-        let url = format!("gossip://{address}?cluster={cluster}{seeds}");
+        let url = format!("gossip://{address}?accept_loss=yes&cluster={cluster}{seeds}");
         let backend = AllBackends::open(&url).expect("valid URL");
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) =
             Arc::clone(&backend.membership);

@@ -10,7 +10,7 @@ async fn between_peers(scheme: &str, seeds: &str) {
     deploy::update_and_rollback(|| {
         let address = free_address().unwrap();
         let seed = previous.replace(address).map(|it| format!("&{seeds}={it}"));
-        format!("{scheme}://{address}?preset=lan{}", seed.unwrap_or_default())
+        format!("{scheme}://{address}?preset=lan&accept_loss=yes{}", seed.unwrap_or_default())
     })
     .await;
 }

@@ -82,13 +82,13 @@ async fn counters_survive_all_backends_and_no_job_runs_again() {
     let (redis, etcd) = tokio::join!(RedisServer::start(), EtcdServer::start());
     let postgres = PostgresServer::start().await;
     let urls = [
-        "gossip://127.0.0.1:0?preset=lan".to_owned(),
+        "gossip://127.0.0.1:0?preset=lan&accept_loss=yes".to_owned(),
         postgres.url(""),
         format!("redis://{}/first?new=yes", redis.endpoint()),
         format!("etcd://{}/second?new=yes", etcd.endpoint()),
-        "libp2p://127.0.0.1:0?preset=lan".to_owned(),
+        "libp2p://127.0.0.1:0?preset=lan&accept_loss=yes".to_owned(),
         // The epoch must also pass through a backend that has no tokens.
-        format!("redis://{}/third", redis.endpoint()),
+        format!("redis://{}/third?accept_loss=yes", redis.endpoint()),
     ];
     let runs = Runs::default();
     let mut file = Vec::new();

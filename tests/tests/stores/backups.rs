@@ -97,11 +97,11 @@ impl Servers {
                 ("postgres", _) => {
                     self.postgres.url(&format!("cluster={name}&ttl=5s&calls=127.0.0.1:0"))
                 }
-                (_, 0) => format!("{backend}://{seed}?preset=lan&quorum=2"),
+                (_, 0) => format!("{backend}://{seed}?preset=lan&quorum=2&accept_loss=yes"),
                 // Members with equal URLs would share one endpoint.
                 _ => {
                     let own = free_address().unwrap();
-                    format!("{backend}://{own}?preset=lan&quorum=2&{seeds}={seed}")
+                    format!("{backend}://{own}?preset=lan&quorum=2&accept_loss=yes&{seeds}={seed}")
                 }
             };
             let builder = Supervisor::builder("bank").backend(&url).name(format!("m{at}"));

@@ -148,8 +148,9 @@ async fn survives_a_rolling_restart(first_url: &str, second_url: &str) {
 
 async fn between_peers(scheme: &str, seeds: &str) {
     let first = free_address().unwrap();
-    let second = format!("{scheme}://127.0.0.1:0?preset=lan&{seeds}={first}");
-    survives_a_rolling_restart(&format!("{scheme}://{first}?preset=lan"), &second).await;
+    let second = format!("{scheme}://127.0.0.1:0?preset=lan&accept_loss=yes&{seeds}={first}");
+    survives_a_rolling_restart(&format!("{scheme}://{first}?preset=lan&accept_loss=yes"), &second)
+        .await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Runs examples with the URLs that the manual gives for them. Only the ports differ.
+//! Runs examples with the URLs that the manual gives for them. Only the ports and directories differ.
 
 use std::{future::ready, process::Command, time::Duration};
 
@@ -162,14 +162,22 @@ async fn all_count_beyond(members: &[Process], count: u64) {
     }
 }
 
+async fn counter_runs_without_a_store(scheme: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let data = format!("data={}/", directory.path().display());
+
+    counter_survives_a_stop(&with_free_ports(EXAMPLES).replace("data=target/", &data), scheme)
+        .await;
+}
+
 #[tokio::test]
 async fn counter_runs_on_gossip() {
-    counter_survives_a_stop(&with_free_ports(EXAMPLES), "gossip").await;
+    counter_runs_without_a_store("gossip").await;
 }
 
 #[tokio::test]
 async fn counter_runs_on_libp2p() {
-    counter_survives_a_stop(&with_free_ports(EXAMPLES), "libp2p").await;
+    counter_runs_without_a_store("libp2p").await;
 }
 
 async fn counter_runs_on_a_store(store: Store) {

@@ -125,7 +125,7 @@ async fn deposits_and_alarms_count_once(caller_url: &str, member_url: &str) {
 
 async fn between_peers(scheme: &str, seeds: &str) {
     let seed = free_address().unwrap();
-    let members = format!("{scheme}://127.0.0.1:0?preset=lan&{seeds}={seed}");
+    let members = format!("{scheme}://127.0.0.1:0?preset=lan&accept_loss=yes&{seeds}={seed}");
     deposits_and_alarms_count_once(&format!("{scheme}://{seed}?preset=lan"), &members).await;
 }
 

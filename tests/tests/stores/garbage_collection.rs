@@ -84,7 +84,7 @@ async fn store_forgets_stopped_children(store: Store) {
 #[tokio::test(flavor = "multi_thread")]
 async fn gossip_forgets_stopped_children() {
     // The members have the only copies.
-    churn("gossip://127.0.0.1:0?preset=lan", async || 0).await;
+    churn("gossip://127.0.0.1:0?preset=lan&accept_loss=yes", async || 0).await;
 }
 
 on_each_store! {

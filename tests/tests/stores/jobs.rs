@@ -97,7 +97,7 @@ async fn run_on_gossip() {
         let addresses = [(); 3].map(|()| free_address().unwrap().to_string());
         let seeds = addresses.join(",");
         let url = |(number, address)| {
-            format!("gossip://{address}?name=m{number}&quorum=2&preset=lan&seeds={seeds}")
+            format!("gossip://{address}?name=m{number}&quorum=2&accept_loss=yes&preset=lan&seeds={seeds}")
         };
         addresses.iter().enumerate().map(url).collect()
     })

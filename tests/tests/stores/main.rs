@@ -60,6 +60,8 @@ mod fenced_writers;
 #[cfg(test)]
 mod fencing_deadline;
 #[cfg(test)]
+mod first_start;
+#[cfg(test)]
 mod fixture_checks;
 #[cfg(test)]
 mod flow_control;

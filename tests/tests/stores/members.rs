@@ -368,6 +368,7 @@ pub(crate) fn joining(cluster: &str, name: &str) -> Join {
         metadata: MemberMetadata::default(),
         within: WITHIN / 2,
         clock: Arc::new(TestClock(Instant::now())),
+        needs_durability: false,
     }
 }
 

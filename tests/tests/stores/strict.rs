@@ -255,7 +255,7 @@ async fn service_monitor_finishes(urls: &[String]) {
 async fn service_monitor_runs_on_gossip_and_libp2p() {
     for scheme in ["gossip", "libp2p"] {
         let all @ [seed, ..] = [(); 3].map(|()| free_address().expect("a free port"));
-        let urls = all.map(|address| format!("{scheme}://{address}?seeds={seed}"));
+        let urls = all.map(|address| format!("{scheme}://{address}?seeds={seed}&accept_loss=yes"));
         service_monitor_finishes(&urls).await;
     }
 }

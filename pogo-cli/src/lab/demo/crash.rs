@@ -141,7 +141,10 @@ impl Membership for Crashable {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.backend.capabilities()
+        // The cluster ends with the demo, so it needs no durable backend.
+        let mut capabilities = self.backend.capabilities();
+        capabilities.accepts_loss = true;
+        capabilities
     }
 
     fn accepts_best_effort_claims(&self) -> bool {

@@ -46,7 +46,11 @@ impl Deployment for Peers {
         let key = format!("{}={}/key", self.key_parameter, self.keys.path().display());
 
         let mut command = self.lan.machine(at).program(built.to_str().expect("a path in UTF-8"));
-        command.arg(format!("{}://{}?seeds={seeds}&{key}&preset=local", self.scheme, address(at)));
+        command.arg(format!(
+            "{}://{}?seeds={seeds}&{key}&preset=local&accept_loss=yes",
+            self.scheme,
+            address(at)
+        ));
         command
     }
 

@@ -42,7 +42,9 @@ async fn join(backend: &MemoryBackend, name: &str, boot: u128) -> Result<Session
     let boot = BootId::from_random(boot);
     let metadata = MemberMetadata::default();
     let within = Duration::from_secs(15);
-    backend.join(Join { cluster, scope, name, boot, metadata, within, clock }).await
+    backend
+        .join(Join { cluster, scope, name, boot, metadata, within, clock, needs_durability: false })
+        .await
 }
 
 /// Waits for the next event that `pick` accepts, for up to a minute of virtual time.

@@ -222,6 +222,14 @@ impl<'a> Inspect<'a> {
         Some(names)
     }
 
+    /// Returns whether the scope has a record of any child, or `None` while the snapshot may still bring one.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn has_children(self) -> Option<bool> {
+        let session = &self.0.session;
+        let has_any = self.known() > 0;
+        (has_any || (session.is_live() && !session.diff.is_in_progress())).then_some(has_any)
+    }
+
     /// Returns the number of known ids, including terminated children.
     #[cfg(feature = "runtime")]
     pub(crate) fn known(self) -> usize {

@@ -3,6 +3,7 @@
 //! This code runs in the task that calls `start`, and launches the [driver](super::driver).
 
 mod compatibility;
+mod durability;
 mod isolation;
 mod jobs;
 mod load;
@@ -22,7 +23,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
 
 use crate::{
-    backend::{self, Backend, Backends, Naming, Waiver},
+    backend::{self, Backend, Backends, Naming, is_loss_accepted},
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
@@ -188,7 +189,8 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Sets the member name, which should be stable across restarts. Defaults to the host name.
+    /// Sets the member name, which should be stable across restarts. Defaults to the host name. On a store, that default
+    /// gets a suffix if a live member has it.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -217,8 +219,9 @@ impl<B: Backends> Builder<B> {
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
         let plan = self.plan()?;
         let role = plan.config.metadata.role();
-        let backend = plan.joiner.membership.name();
-        let timeout = plan.joiner.join.within;
+        let membership = Arc::clone(&plan.joiner.membership);
+        let backend = membership.name();
+        let Join { within: timeout, needs_durability, .. } = plan.joiner.join;
 
         let member = match launch(plan).await {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
@@ -233,7 +236,13 @@ impl<B: Backends> Builder<B> {
         if backend != memory::NAME {
             compatibility::admit(&member, timeout).await?;
         }
-        if let Err(error) = shards::admit(&member.over(), backend).await {
+        let checks = async {
+            if needs_durability {
+                durability::admit(&member.access(), &*membership).await?;
+            }
+            shards::admit(&member.over(), backend).await
+        };
+        if let Err(error) = checks.await {
             member.shutdown().await;
             return Err(error);
         }
@@ -618,7 +627,10 @@ impl<B: Backends> Builder<B> {
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
-        let requirements = self.requirements(&*backend.membership, &kinds, &sets);
+        let needs_durability = kinds.have_state()
+            && !self.is_client
+            && !is_loss_accepted(&backend.membership.capabilities());
+        let requirements = self.requirements(&backend, &kinds, &sets, needs_durability);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -650,6 +662,7 @@ impl<B: Backends> Builder<B> {
             metadata: self.config.metadata.clone(),
             within: self.join_timeout,
             clock: Arc::<SystemClock>::clone(&clock),
+            needs_durability,
         };
 
         let joiner = Joiner { membership: backend.membership, join, seed };
@@ -792,14 +805,20 @@ impl<B: Backends> Builder<B> {
 
     fn requirements(
         &self,
-        membership: &dyn Membership,
+        backend: &Backend,
         kinds: &Kinds,
         sets: &[Arc<DeclaredSet>],
+        needs_durability: bool,
     ) -> Requirements {
+        let membership = &*backend.membership;
         let needs_claim = |mode| matches!(mode, Exclusivity::Strict | Exclusivity::Singleton);
+        let loss_risk = durability::check_loss_risk(membership).err().filter(|_| needs_durability);
+        // Without a store, a name identifies a voter and its disk.
+        let has_store = membership.capabilities().lease_ttl.is_some();
 
         Requirements {
-            unmet: self.check_exclusivity(membership, sets).err(),
+            unmet: self.check_exclusivity(membership, sets).err().or(loss_risk),
+            may_change_name: has_store && self.name.is_none() && backend.name.is_none(),
             needs_claims: self.modes(sets).any(needs_claim),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
             may_lose_rows: kinds.sharded().next().is_some()
@@ -836,7 +855,7 @@ impl<B: Backends> Builder<B> {
         for (kind, entity) in &self.config.entities {
             if entity.consistency == Consistency::Linearizable
                 && self.config.may_fork(*entity, &capabilities)
-                && !Waiver::Loss.is_given()
+                && !is_loss_accepted(&capabilities)
             {
                 return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
             }

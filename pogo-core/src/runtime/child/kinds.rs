@@ -1,6 +1,7 @@
 //! The type-erased registry of child kinds.
 
 use std::{
+    any::TypeId,
     collections::{BTreeMap, BTreeSet},
     fmt,
     future::{Future, poll_fn},
@@ -40,6 +41,9 @@ pub(in crate::runtime) trait Runnable: Send + Sync {
 
     /// Returns the allow-list of children that this member runs, or `None` if it runs all.
     fn allow_list(&self) -> Option<AllowList>;
+
+    /// Returns whether the kind has a state type.
+    fn has_state(&self) -> bool;
 
     /// Returns what a child does if its checkpoint is missing, or `None` for the default of its mode.
     fn on_missing_state(&self) -> Option<MissingState> {
@@ -110,6 +114,11 @@ impl Kinds {
         self.code.keys()
     }
 
+    /// Returns whether any kind stores state, as entities and scheduled jobs do.
+    pub(in crate::runtime) fn have_state(&self) -> bool {
+        self.code.values().any(|code| code.has_state())
+    }
+
     /// Returns the allow-lists of the kinds that have one (R28).
     pub(in crate::runtime) fn allow_lists(&self) -> BTreeMap<Kind, AllowList> {
         self.code
@@ -178,6 +187,10 @@ impl<C: Child> Runnable for Typed<C> {
         self.0.allow_list()
     }
 
+    fn has_state(&self) -> bool {
+        is_state::<C::State>()
+    }
+
     fn on_missing_state(&self) -> Option<MissingState> {
         self.0.on_missing_state()
     }
@@ -239,6 +252,10 @@ where
         None
     }
 
+    fn has_state(&self) -> bool {
+        is_state::<S>()
+    }
+
     fn without_automatic_readiness(&self) -> Option<Arc<dyn Runnable>> {
         let code = Arc::clone(&self.code);
         Some(Arc::new(Self { code, is_ready_when_polled: false, types: PhantomData }))
@@ -262,6 +279,10 @@ where
             Ok(end.await)
         })
     }
+}
+
+fn is_state<S: 'static>() -> bool {
+    TypeId::of::<S>() != TypeId::of::<()>()
 }
 
 /// Checks arguments for the caller that has supplied them, so the error may quote them.

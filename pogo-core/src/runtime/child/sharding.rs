@@ -22,6 +22,10 @@ use crate::{
 pub(super) struct ShardKind;
 
 impl Runnable for ShardKind {
+    fn has_state(&self) -> bool {
+        true
+    }
+
     fn check(&self, _: &Args) -> Result<(), String> {
         Err("only a member that registers the sharded kind creates its shards".to_owned())
     }

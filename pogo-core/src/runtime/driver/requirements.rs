@@ -4,12 +4,14 @@ use tokio::time::timeout;
 
 use super::session::Joiner;
 use crate::{
-    membership::{MembershipError, MissingSetting, Session},
+    JOIN_LOG,
+    membership::{MembershipError, MissingSetting, NameChoice, Session},
     runtime::error::StartError,
 };
 
 /// What the application needs from its backend.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the requirements are independent")]
 pub(in crate::runtime) struct Requirements {
     /// The result of comparing the application with the backend's capabilities.
     pub(in crate::runtime) unmet: Option<StartError>,
@@ -18,11 +20,13 @@ pub(in crate::runtime) struct Requirements {
     pub(in crate::runtime) needs_calls: bool,
     /// Whether the application has sharded entities, and the store may lose writes in a failover.
     pub(in crate::runtime) may_lose_rows: bool,
+    /// Whether the member has only a default name, which it gives up if a live member has it.
+    pub(in crate::runtime) may_change_name: bool,
 }
 
 impl Requirements {
     /// Joins, unless a requirement is unmet.
-    pub(super) async fn join(&mut self, joiner: &Joiner) -> Result<Session, StartError> {
+    pub(super) async fn join(&mut self, joiner: &mut Joiner) -> Result<Session, StartError> {
         if let Some(error) = self.unmet.take() {
             let missing = self.missing(joiner).await;
             return Err(list(Some(error.to_string()), &missing, joiner).unwrap_or(error));
@@ -38,7 +42,15 @@ impl Requirements {
             }
         }
 
-        let result = joiner.first().await;
+        let mut result = joiner.first().await;
+        if let Err(StartError::Join { source: MembershipError::NameTaken { name }, .. }) = &result
+            && self.may_change_name
+        {
+            tracing::info!(target: JOIN_LOG, %name, "a live member has this host's name; adding a suffix");
+            joiner.join.name = NameChoice::Suffixed(name.clone());
+            result = joiner.first().await;
+        }
+
         if let Err(StartError::Join {
             source: source @ MembershipError::Misconfigured { .. }, ..
         }) = &result

@@ -96,7 +96,7 @@ pub(in crate::runtime) async fn launch_in_virtual_time(
     plan.joiner.join.clock = Arc::clone(&clock);
     plan.clock = Arc::clone(&clock);
 
-    let session = plan.requirements.join(&plan.joiner).await?;
+    let session = plan.requirements.join(&mut plan.joiner).await?;
     let (driver, inner) = new_driver(plan, session, Some(MemberClock(clock)));
     Ok((inner, driver.run().map(drop).boxed()))
 }
@@ -117,7 +117,7 @@ fn drive(plan: Plan, report: Report) {
 
 async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
     let joined = tokio::select! {
-        joined = plan.requirements.join(&plan.joiner) => joined,
+        joined = plan.requirements.join(&mut plan.joiner) => joined,
         () = report.closed() => return None,
     };
     let membership = Arc::clone(&plan.joiner.membership);

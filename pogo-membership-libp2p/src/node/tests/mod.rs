@@ -37,6 +37,7 @@ async fn join(config: Libp2pConfig, name: &str) -> (Libp2pMembership, Session) {
         metadata: MemberMetadata::default(),
         within: LONG,
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     };
     let session = timeout(LONG, backend.join(join)).await.unwrap().unwrap();
     (backend, session)

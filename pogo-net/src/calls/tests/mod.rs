@@ -57,6 +57,7 @@ fn join_request(number: u128) -> Join {
         metadata: MemberMetadata { version: "1.2".to_owned(), ..MemberMetadata::default() },
         within: Duration::from_secs(5),
         clock: Arc::new(TestClock(Instant::now())),
+        needs_durability: false,
     }
 }
 

@@ -35,6 +35,7 @@ async fn join(store: &StoreMembership, member: &str, boot: u128) -> Session {
         metadata: MemberMetadata::default(),
         within: TTL,
         clock: Arc::new(TokioClock(Instant::now())),
+        needs_durability: false,
     };
     store.join(join).await.unwrap()
 }

@@ -96,6 +96,7 @@ impl Backend {
             metadata: MemberMetadata::default(),
             within: TTL * 3,
             clock: server.clock,
+            needs_durability: false,
         }
     }
 }

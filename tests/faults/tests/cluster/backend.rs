@@ -71,6 +71,10 @@ impl Backend {
                     "no",
                     "--save",
                     "",
+                    "--appendonly",
+                    "yes",
+                    "--appendfsync",
+                    "always",
                 ]);
                 Some((redis, 6379))
             }

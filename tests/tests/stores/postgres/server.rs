@@ -160,7 +160,7 @@ impl PostgresServer {
     }
 
     /// Starts the server with its existing data, and waits until it responds.
-    pub(super) async fn start_again(&self) {
+    pub(crate) async fn start_again(&self) {
         let address = self.machine.binds().client;
         let (host, port) = address.split_once(':').expect("a port");
         let settings = format!(
@@ -183,7 +183,7 @@ impl PostgresServer {
     }
 
     /// Kills all processes of the server.
-    pub(super) async fn kill(&self) {
+    pub(crate) async fn kill(&self) {
         self.machine.kill().await;
         self.targets.clear();
         self.front.break_connections();

@@ -123,7 +123,7 @@ async fn server_without_wait_gets_an_error_that_names_the_parameter() {
     let lines = vec!["rename-command WAIT \"\"".to_owned()];
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
     let text = refused(config(&[server.endpoint()]).replicas(1)).await;
-    assert!(text.contains("remove `replicas`"), "{text}");
+    assert!(text.contains("set `replicas=0`"), "{text}");
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ async fn member_list_and_log_show_why_the_store_is_unusable() {
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
     let http = free_address().expect("a free port").to_string();
     let log = NamedTempFile::new().expect("failed to open file");
-    let url = format!("redis://ann:sesame@{}", server.endpoint());
+    let url = format!("redis://ann:sesame@{}?new=yes", server.endpoint());
     let _agent = Command::new(program("pogo"))
         .args(["agent", "--name", "a", "--http", &http, "--backend", &url])
         .stdout(Stdio::null())

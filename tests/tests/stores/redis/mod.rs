@@ -5,6 +5,7 @@
 mod access;
 mod conformance;
 mod cost;
+mod durability;
 mod faults;
 pub(crate) mod fixture;
 mod lockout;

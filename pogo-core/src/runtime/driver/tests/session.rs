@@ -134,6 +134,7 @@ fn joiner(fake: &Arc<Fake>) -> Joiner {
         metadata: MemberMetadata::default(),
         within: Duration::from_secs(15),
         clock: Arc::new(SystemClock::start_now()),
+        needs_durability: false,
     };
     let membership = Arc::new(Shared(Arc::clone(fake)));
     Joiner { membership, join, seed: 1 }

@@ -34,10 +34,13 @@ pub(in crate::runtime) mod replacement;
 use std::io;
 
 use crate::{
-    backend::Waiver,
+    backend::is_loss_accepted,
     id::ChildId,
     membership::MembershipError,
-    runtime::{error::Stopped, handle::access::AccessError},
+    runtime::{
+        error::Stopped,
+        handle::access::{Access, AccessError},
+    },
 };
 
 /// The maximum number of children per backend request.
@@ -117,8 +120,13 @@ pub enum SnapshotError {
 }
 
 /// Refuses a snapshot that has a reason not to be exact, unless the caller or the operator allows it.
-fn check_exact(why_inexact: Option<&str>, is_allowed: bool) -> Result<(), SnapshotError> {
-    let reason = why_inexact.filter(|_| !is_allowed && !Waiver::Loss.is_given());
+fn check_exact(
+    member: &Access,
+    why_inexact: Option<&str>,
+    is_allowed: bool,
+) -> Result<(), SnapshotError> {
+    let reason =
+        why_inexact.filter(|_| !is_allowed && !member.capabilities().is_some_and(is_loss_accepted));
     reason.map_or(Ok(()), |reason| Err(SnapshotError::Inexact { reason: reason.to_owned() }))
 }
 

@@ -261,7 +261,7 @@ async fn restore(
     } else {
         None
     };
-    check_exact(outline.known_inexactness(), options.allow_inexact)?;
+    check_exact(member, outline.known_inexactness(), options.allow_inexact)?;
 
     let is_continued = earlier.is_some();
     let has_all_rows = earlier.is_some_and(|earlier| earlier.has_all_rows);

@@ -156,7 +156,7 @@ impl SnapshotStream {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        check_exact(self.why_inexact(), self.allows_inexact)?;
+        check_exact(&self.member, self.why_inexact(), self.allows_inexact)?;
         let Some(encoder) = &mut self.encoder else { return Ok(None) };
 
         if let Some(count) = self.count {
