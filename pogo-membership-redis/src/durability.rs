@@ -28,8 +28,8 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 
 const INFO_DENIED: &str = "it may not run `INFO`, which shows whether the server evicts keys and persists its data: \
     add `+info` to the user's ACL";
-const NOT_SYNCED: &str = "the server has no replica and does not sync each write to its disk: set `appendonly yes` and \
-    `appendfsync always` in redis.conf, leave `no-appendfsync-on-rewrite` off, or add two replicas";
+const NOT_SYNCED: &str = "it waits for no replica, and the server does not sync each write to its disk: set \
+    `appendonly yes` and `appendfsync always` in redis.conf, and leave `no-appendfsync-on-rewrite` off";
 const SYNC_UNKNOWN: &str = "it cannot tell whether the server syncs each write to its disk: set `appendfsync always` in \
     redis.conf, and add `+waitaof` to the user's ACL, or `+config|get` before Redis 7.2";
 
@@ -80,9 +80,9 @@ pub(crate) async fn assess(
         return Ok(Some(INFO_DENIED));
     };
 
-    // The other members follow a number from a URL, so that one member can lower it for all.
+    // One member's URL can lower the number for all. It cannot raise it, because a mistake would stop every write.
     if let Some(count) = store.config.replicas {
-        require_replicas(store, connection, "set", count).await?;
+        require_replicas(store, connection, "lower", count).await?;
     }
     count_replicas(store, connection).await?;
     if store.awaits_replicas() {
@@ -134,7 +134,7 @@ async fn require_replicas(
     let replicas = u16::try_from(stored).unwrap_or(u16::MAX);
 
     learned.replicas.store(replicas, Ordering::Relaxed);
-    if replicas != known {
+    if replicas != known && store.config.replicas.is_none() {
         tracing::info!(target: LOG, replicas, "each write now waits for this many replicas");
     }
     Ok(())

@@ -27,12 +27,18 @@ pub(super) fn with_default(url: &str, name: Option<&str>) -> String {
     let offers =
         Offers { service: service.filter(|path| path.is_absolute()), user: user_state_directory() };
 
-    let directory = choose(url, name, offers).filter(|_| !Waiver::Loss.is_given());
-    let Some(directory) = directory.as_ref().and_then(|path| path.to_str()) else {
-        return url.to_owned();
-    };
+    let Some(path) = choose(url, name, offers) else { return url.to_owned() };
+    let Some(directory) = path.to_str() else { return url.to_owned() };
+    let is_new = !path.join("records").exists();
 
-    tracing::info!(target: TARGET, directory, "keeping the cluster's data in the default directory");
+    if Waiver::Loss.is_given() {
+        if !is_new {
+            tracing::warn!(target: TARGET, directory, "ignoring the data in the default directory, because POGO_ACCEPT_LOSS is set");
+        }
+        return url.to_owned();
+    }
+
+    tracing::info!(target: TARGET, directory, is_new, "keeping the cluster's data in the default directory");
     let separator = if url.contains('?') { '&' } else { '?' };
     format!("{url}{separator}data={}", utf8_percent_encode(directory, NON_ALPHANUMERIC))
 }

@@ -81,6 +81,18 @@ async fn write_waits_for_a_replica_that_is_gone_until_an_operator_lowers_the_num
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn url_with_too_many_replicas_stops_only_its_own_member() {
+    let server = RedisServer::start().await;
+    let member = bank(&url(&server, "&name=a")).start().await.unwrap();
+
+    let mistaken = bank(&url(&server, "&name=b&replicas=1")).join_timeout(Duration::from_secs(3));
+    mistaken.start().await.unwrap_err();
+
+    assert_eq!(server.admin(&["hget", META, "replicas"]).await, "0");
+    assert_eq!(deposit(&member).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn running_member_notices_a_new_replica() {
     let (primary, replica) = RedisServer::start_pair(Settings::default()).await;
     let member = bank(&url(&primary, "")).start().await.unwrap();
