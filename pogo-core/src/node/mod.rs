@@ -91,7 +91,7 @@ pub use self::{
     config::EntityMode,
     features::saved_child::{RestorePlan, SavedChild, Stored, state_json},
     requests::ListRequest,
-    wire::{Declaration, ListId, is_forgotten, is_spec_key},
+    wire::{Declaration, ListId, is_forgotten, is_spec_key, lacks_pause_of},
 };
 pub use crate::history::{
     StateSummary, after_state_merge, is_commit, is_completion, is_quorum_state, is_state_key,

@@ -51,9 +51,7 @@ impl SharedStore {
     pub fn repeat(&mut self, changes: impl IntoIterator<Item = Change>) {
         for change in changes {
             match change {
-                Change::Merged(key, record) => {
-                    self.merge(key, record);
-                }
+                Change::Merged(key, record) => self.replay(key, record),
                 Change::Dropped(key) => self.erase(&key),
                 Change::Buried(marker) => self.markers.put(marker),
             }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use pogo_core::{
     capacity,
     id::Scope,
-    node::is_state_key,
+    node::{is_spec_key, is_state_key},
     record::{Key, Record, Stamp},
 };
 use slab::Slab;
@@ -145,7 +145,19 @@ impl SharedStore {
 
     /// Notes that all records so far have come from the data directory.
     pub(crate) fn mark_restored(&mut self) {
-        self.restored_specs = RestoredSpecs::until(self.arrivals);
+        let mut specs = std::mem::take(&mut self.restored_specs);
+        specs.end_replay(self.arrivals, |key| self.get(key));
+        self.restored_specs = specs;
+    }
+
+    /// Merges a record from the log.
+    pub(super) fn replay(&mut self, key: ScopedKey, record: Record) {
+        if is_spec_key(&key.key)
+            && let Some(older) = self.get(&key).filter(|it| it.stamp < record.stamp).cloned()
+        {
+            self.restored_specs.note_replayed(&key, &older, &record);
+        }
+        self.merge(key, record);
     }
 
     /// Returns the records for a member that joins `scope`. For the first member, they begin with the specs from the data

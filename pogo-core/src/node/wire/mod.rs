@@ -108,6 +108,15 @@ pub fn is_spec_key(key: &Key) -> bool {
     key.as_str().starts_with("spec/")
 }
 
+/// Returns whether the spec `newer` lacks a pause or resume that `older` has. A member that knows both combines them (R32).
+pub fn lacks_pause_of(newer: &Record, older: &Record) -> bool {
+    let activation =
+        |record: &Record| Some(SpecRecord::read(record.value.as_ref()?).ok()?.activation);
+
+    let Some(at) = activation(older).and_then(|it| it.toggled_at) else { return false };
+    activation(newer).is_some_and(|it| it.toggled_at < Some(at))
+}
+
 pub(super) fn crashes_key(id: &ChildId) -> Key {
     Key::joined("strikes/", id.as_str())
 }
