@@ -110,6 +110,15 @@ impl MemberFacts<'_> {
         (self.config.is_gated(&spec.kind) && self.state_quorum(spec).is_none()).then_some(primary)
     }
 
+    /// Returns how many members must have a state that an operator writes. On `memory://`, a claim keeps a strict child on
+    /// one side of a partition, and an operator has no claim.
+    pub(in crate::node) fn replacement_quorum(&self, spec: &ChildSpec) -> Option<NonZeroU32> {
+        if self.config.exclusivity_of(spec) == Exclusivity::Strict {
+            return self.session.capabilities.as_ref()?.primary_side;
+        }
+        self.state_quorum(spec).or_else(|| self.primary_side(spec))
+    }
+
     /// Returns whether a store's checkpoint of `spec` stays if it has diverged from this member's copy (R9).
     pub(super) fn defers_to_store(&self, spec: &ChildSpec) -> bool {
         self.session.has_central_store()

@@ -88,7 +88,7 @@ impl Inspect<'_> {
             is_entity: self.may_be_entity(id),
             is_paused_by_client: child.activation().is_paused_by_client(),
             held_by: child.activation().held_by,
-            quorum: node.member_facts().state_quorum(spec),
+            quorum: node.member_facts().replacement_quorum(spec),
             has_central_store: node.session.has_central_store(),
             every_member: node.session.capabilities.as_ref().and_then(|it| it.every_member),
             obstacle: obstacle(node, child, spec),
