@@ -12,6 +12,7 @@ use super::{
 use crate::{
     id::{Kind, StateSequence},
     membership::Expect,
+    mutant::is_mutated,
     record::{Record, Stamp, Version},
 };
 
@@ -412,6 +413,7 @@ fn understates(head: &Entry, lost: &Entry) -> bool {
     head.content == Content::Missing
         && lost.content == Content::Checkpoint
         && head.missing.as_ref().is_none_or(|missing| lost.history.replaces(missing))
+        && !is_mutated("marker names no checkpoint")
 }
 
 /// Returns whether this member can write `head` back over a record that says nothing about lives.
