@@ -189,7 +189,8 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
     }
     if !config.is_new_store {
         let reason = format!(
-            "the database lacks Pogo's schema `{schema}`: add `new=yes` to the URL for the first start, or {remedy}"
+            "the database lacks Pogo's schema `{schema}`: add `new=yes` to the URL for the first start, or {remedy}. \
+             If this is not a first start, check the URL, or restore the database"
         );
         return Err(StoreError::misconfigured(NAME, reason));
     }

@@ -129,7 +129,7 @@ pub enum StartError {
     },
     /// The member stores state, and the store has neither an epoch nor a child. It is new, or it has lost its data.
     #[error(
-        "this member stores state, but {backend} has no data of this cluster. If the cluster is new, run \
+        "this member stores state, but {backend} has no data for this cluster. If the cluster is new, run \
          `pogo init --backend URL`, or add `new=yes` to the URL for this start. Otherwise check the URL, or restore the \
          data as docs/production/recovery.md describes"
     )]
