@@ -89,6 +89,21 @@ async fn child_of_a_disputed_list_says_that_it_waits_for_agreement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn call_waits_for_a_declared_child_while_its_list_is_being_written() {
+    // The other children run nowhere. They only delay the write of the last one.
+    let note = |name: String| ChildSpec::new::<Note>(name, &()).unwrap();
+    let others = (0..3_000).map(|number| note(number.to_string()).require("planet", "mars"));
+    let list: Vec<_> = others.chain([note("last".to_owned())]).collect();
+
+    // The call meets the write in about half of the starts.
+    for _ in 0..8 {
+        let a = alone().kind(Note).declare("notes", list.clone()).start().await.unwrap();
+        a.child_ref::<Note>(id("note/last")).call(&()).within(WITHIN).await.unwrap();
+        a.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_state_of_an_idle_child_is_reported_before_any_call() {
     let cluster = Cluster::new();
     let writer = ready(cluster.member("writer").kind(Note)).await;

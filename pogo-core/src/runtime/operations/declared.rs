@@ -45,6 +45,7 @@ pub(in crate::runtime) async fn maintain(
             match progress.next_revision(&agreement) {
                 Some(revision) if apply_list(&declared, &supervisor, revision).await => {
                     progress.applied(revision);
+                    declared.mark_applied();
                     backoff.reset();
                 }
                 Some(_) => delay = backoff.next_delay(seed),

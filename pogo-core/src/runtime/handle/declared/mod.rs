@@ -2,7 +2,11 @@
 
 mod difference;
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use self::difference::first_difference;
 use crate::{
@@ -58,6 +62,8 @@ pub(in crate::runtime) struct DeclaredSet {
     pub(in crate::runtime) specs: Vec<ChildSpec>,
     pub(in crate::runtime) digest: u64,
     manifest: Manifest,
+    /// Whether this member has applied the list in full since it started.
+    is_applied: AtomicBool,
 }
 
 impl DeclaredSet {
@@ -85,7 +91,18 @@ impl DeclaredSet {
         }
 
         let manifest = Manifest::new(0, &specs, &[]);
-        Ok(Self { name: name.parse()?, specs, digest: manifest.digest(), manifest })
+        let digest = manifest.digest();
+        Ok(Self {
+            name: name.parse()?,
+            specs,
+            digest,
+            manifest,
+            is_applied: AtomicBool::new(false),
+        })
+    }
+
+    pub(in crate::runtime) fn mark_applied(&self) {
+        self.is_applied.store(true, Ordering::Relaxed);
     }
 
     pub(in crate::runtime) fn agreement(&self, node: Inspect<'_>) -> Option<Agreement> {
@@ -97,7 +114,10 @@ impl DeclaredSet {
         let agreement =
             self.specs.iter().any(|spec| spec.id == *id).then(|| self.agreement(node))?;
         if agreement.and_then(|agreement| agreement.stored).is_some_and(|(_, is_ours)| is_ours) {
-            return None;
+            // The manifest is stored before the specs.
+            let is_unwritten =
+                node.record(id).is_none() && !self.is_applied.load(Ordering::Relaxed);
+            return is_unwritten.then(|| "its declared list is being stored".to_owned());
         }
 
         let detail = self.disagreement(node).map_or_default(|found| format!("; {found}"));
