@@ -24,7 +24,9 @@ pub(in crate::node::child) struct Fenced {
 /// Marks the local instance as outdated if another one has stored state that replaces its own.
 pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
     let child = &*view.child;
-    let local = child.local().filter(|local| local.is_instance() && local.attempt() > 0)?;
+    // A write can outlast the release of the child, and would be repeated over the successor's state.
+    let may_write = |local: &Local| local.is_instance() || !local.state.writing().is_idle();
+    let local = child.local().filter(|local| may_write(local) && local.attempt() > 0)?;
     let head = child.state_head()?;
     let life = child.life_of(local);
     let writer = local.state.writing().writer();
