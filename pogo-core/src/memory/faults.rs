@@ -174,7 +174,7 @@ impl Hub {
     fn regroup(&mut self, Now { mono: at, wall }: Now, groups: Vec<BTreeSet<MemberName>>) {
         let live = self.sessions.values().filter(|state| !state.dead);
         let live: Vec<MemberName> = live.map(|state| state.id.name.clone()).collect();
-        let news = self.sides.regroup(groups, &live, wall);
+        let news = self.sides.regroup(groups, &live, self.config.compare_and_set, wall);
         let network = self.network;
         for state in self.sessions.values_mut() {
             let old = state.side;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    history::after_state_merge,
+    history::{after_state_merge, is_state_key},
     id::MemberName,
     membership::{Event, Expect, Put, PutOutcome},
+    node::after_spec_merge,
     record::{Key, Record, Stamp},
     time::WallTime,
 };
@@ -34,21 +35,36 @@ impl Table {
         (PutOutcome::Applied, true)
     }
 
-    /// Merges `other` into this table, keeping the newer version of each record (R2). Of two states, the one that loses is
-    /// retained, because no running member may have it (R9).
-    fn merge(&mut self, other: &Self, now: WallTime) {
+    /// Merges `other` into this table, keeping the newer version of each record (R2).
+    ///
+    /// No running member may have the record that loses. A losing state is therefore retained (R9), and a losing spec is
+    /// combined with the winner, as a member would do (R32).
+    fn merge(&mut self, other: &Self, cas: bool, now: WallTime) {
         for (key, record) in &other.records {
             let mut next = Some((key.clone(), record.clone()));
-            while let Some((key, mut older)) = next.take() {
-                let stored = self.records.entry(key.clone()).or_insert_with(|| older.clone());
-                if older.supersedes(stored) {
-                    std::mem::swap(stored, &mut older);
-                }
-                if stored.supersedes(&older) && key.as_str().starts_with("state/") {
-                    next = after_state_merge(&key, &older, stored, now);
-                }
+            while let Some((key, record)) = next.take() {
+                let Some((older, newer)) = self.keep_newer(&key, record) else { continue };
+
+                next = if is_state_key(&key) {
+                    after_state_merge(&key, &older, &newer, now)
+                } else {
+                    let has_record = |key: &Key| self.get(key).or_else(|| other.get(key)).is_some();
+                    let repair = after_spec_merge(&key, &older, &newer, cas, has_record);
+                    self.records.extend(repair.map(|repair| (key, repair)));
+                    None
+                };
             }
         }
+    }
+
+    /// Stores `record` unless a newer one is stored. If there are two different records, returns the older and the newer one.
+    fn keep_newer(&mut self, key: &Key, mut record: Record) -> Option<(Record, Record)> {
+        let stored = self.records.entry(key.clone()).or_insert_with(|| record.clone());
+        if record.supersedes(stored) {
+            std::mem::swap(stored, &mut record);
+        }
+
+        stored.supersedes(&record).then(|| (record, stored.clone()))
     }
 
     /// Returns the records that are missing or outdated in `older`.
@@ -105,6 +121,7 @@ impl Sides {
         &mut self,
         groups: Vec<BTreeSet<MemberName>>,
         live: &[MemberName],
+        cas: bool,
         now: WallTime,
     ) -> BTreeMap<(usize, usize), Vec<(Key, Record)>> {
         let rest = groups.len();
@@ -118,7 +135,7 @@ impl Sides {
         for (old, new) in &sources {
             let table = self.tables.get(old).cloned().unwrap_or_default();
             match tables.get_mut(new) {
-                Some(merged) => merged.merge(&table, now),
+                Some(merged) => merged.merge(&table, cas, now),
                 None => drop(tables.insert(*new, table)),
             }
         }

@@ -43,6 +43,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use self::register::after_spec_merge;
 pub use self::{
     child::AlarmChange,
     cluster::{AllowList, AllowListError},

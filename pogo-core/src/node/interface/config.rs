@@ -14,6 +14,9 @@ use crate::{
     spec::{ChildSpec, Exclusivity},
 };
 
+/// The default of [`Config::retention`].
+pub(in crate::node) const DEFAULT_RETENTION: Duration = Duration::from_hours(24);
+
 /// The settings of a node.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -140,7 +143,7 @@ impl Default for Config {
             handover_timeout: Duration::from_secs(10),
             view_settle: None,
             request_timeout: Duration::from_secs(5),
-            retention: Duration::from_hours(24),
+            retention: DEFAULT_RETENTION,
             idle_state_budget: 64_000_000,
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),

@@ -9,9 +9,13 @@ use crate::{
     history::SpecPosition,
     id::{ChildId, SetName},
     mutant::is_mutated,
-    node::wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
-    record::{Record, Stage, Stamp, Version},
+    node::{
+        config::DEFAULT_RETENTION,
+        wire::{Declaration, Encoding, SharedKey, SpecRecord, manifest::Manifest, state_key},
+    },
+    record::{Key, Record, Stage, Stamp, Version},
     spec::Restart,
+    time::Timestamp,
 };
 
 /// What a merge depends on besides the two records.
@@ -45,7 +49,41 @@ pub(in crate::node) fn merge(
         return Some(repair);
     }
 
-    let known = known?;
+    repair_change(known?, incoming, context)
+}
+
+/// Returns the record that a backend stores instead of `newer` when it merges two replicas of `key`, or `None` if `newer`
+/// wins as it is. No running member may know `older`, so the backend cannot leave this repair to the members.
+///
+/// Declared lists need no such repair, because their members apply them again (R33).
+pub(crate) fn after_spec_merge(
+    key: &Key,
+    older: &Record,
+    newer: &Record,
+    is_ordered: bool,
+    has_record: impl Fn(&Key) -> bool,
+) -> Option<Record> {
+    let Ok(SharedKey::Spec(id)) = SharedKey::parse(key) else { return None };
+    if older.stamp.version == newer.stamp.version || is_mutated("heal keeps only the newer spec") {
+        return None;
+    }
+
+    let decode = |record: &Record| {
+        let value = record.value.as_ref().map(|bytes| SpecRecord::read(bytes)).transpose().ok()?;
+        Some(Desired::new(record.clone(), value, Timestamp::ZERO))
+    };
+    let context = Context {
+        id: &id,
+        is_ordered,
+        has_history: has_record(&state_key(&id)),
+        retention: DEFAULT_RETENTION,
+        sets: &BTreeMap::new(),
+    };
+    repair_change(&decode(older)?, &decode(newer)?, context)
+}
+
+/// Keeps the effects of `known` that the writer of `incoming` has missed.
+fn repair_change(known: &Desired, incoming: &Desired, context: Context<'_>) -> Option<Record> {
     if known.spec().is_some() {
         if !context.is_ordered
             && let Some(rebased) = rebase_update(known, incoming)

@@ -21,6 +21,7 @@ mod tests;
 mod version;
 mod write;
 
+pub(crate) use self::merge::after_spec_merge;
 pub(in crate::node) use self::{
     desired::Desired,
     merge::{Context, merge},
