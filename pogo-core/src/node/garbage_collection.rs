@@ -21,6 +21,7 @@ use crate::{
     membership::Health,
     mutant::is_mutated,
     record::{Key, Record, Stage, Stamp},
+    spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
 
@@ -177,10 +178,23 @@ impl Node {
 
     /// Iterates over the records of losing states that have been retained for the retention (R9).
     fn expired_forks(&self) -> impl Iterator<Item = (Key, Stamp)> {
-        let expired = self.forks.records().filter(|(_, stamp, since)| {
+        let expired = self.forks.records().filter(|(key, stamp, since)| {
             self.age_of(Delivery::written_at(*stamp), Some(*since)) >= self.config.retention
+                && !self.awaits_operator(key, *stamp)
         });
         expired.map(|(key, stamp, _)| (key, stamp))
+    }
+
+    /// Returns whether a fork has writes of an exclusive child that a client may have seen. Such a child promises to lose no
+    /// write, so only an operator may give them up.
+    fn awaits_operator(&self, key: &Key, stamp: Stamp) -> bool {
+        let Ok(SharedKey::Fork(id, _)) = SharedKey::parse(key) else { return false };
+        let Some(child) = self.children.get(&id) else { return false };
+
+        let mode_of =
+            |spec: &ChildSpec| spec.resolved_exclusivity().unwrap_or(self.config.exclusivity);
+        child.live_spec().is_some_and(|(spec, _)| mode_of(spec) != Exclusivity::Available)
+            && self.forks.of(&id).is_accidental_loss(stamp, child, &self.session)
     }
 
     fn is_over(&self, child: &Child) -> bool {

@@ -59,6 +59,20 @@ fn fork_is_collected_after_the_retention() {
 }
 
 #[test]
+fn fork_of_an_exclusive_child_outlasts_the_retention() {
+    let mut solo = loser();
+    solo.node.config.retention = Duration::from_secs(60);
+    solo.node.config.exclusivity = Exclusivity::Strict;
+    solo.node.session.capabilities.as_mut().unwrap().collects = true;
+
+    solo.advance(Duration::from_secs(200));
+    assert_eq!(solo.node.inspect().forked_children(), [id("x")]);
+
+    solo.terminate("x");
+    assert_eq!(forks(&solo), []);
+}
+
+#[test]
 fn superseded_state_is_retained_until_the_run_has_merged_it() {
     for (usage, expected) in [(StateUsage::Merged, (0, 0)), (StateUsage::DoesNotMerge, (1, 1))] {
         let mut solo = TestNode::new();

@@ -91,6 +91,21 @@ impl Forks {
             .map(|(stamp, _)| stamp)
     }
 
+    /// Returns whether the fork with `stamp` is one of the [losses](Self::losses), and no operator has replaced its state.
+    pub(in crate::node) fn is_accidental_loss(
+        &self,
+        stamp: Stamp,
+        child: &Child,
+        session: &Session,
+    ) -> bool {
+        let Some((_, fork)) = self.unresolved(child).find(|(other, _)| *other == stamp) else {
+            return false;
+        };
+
+        let is_overruled = child.state_head().is_some_and(|head| head.history.has_overruled(fork));
+        !is_overruled && self.is_loss(child, fork, session)
+    }
+
     fn is_loss(&self, child: &Child, fork: &History, session: &Session) -> bool {
         let is_descendant =
             |other: &History| other.branch != fork.branch && other.descends_from(fork);
