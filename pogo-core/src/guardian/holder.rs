@@ -2,6 +2,9 @@
 //!
 //! A member has at most one stream. It opens the next only when the store has confirmed a counter above all that it has pinged.
 //! No guardian can expel it in between, so it then extends the hold by itself.
+//!
+//! A member that can send but not receive must not defeat its guardian, or its singletons would wait for the lease. If the
+//! guardian is silent, the member therefore first *probes* the store, and raises its counter only after an answer.
 
 use std::time::Duration;
 
@@ -16,9 +19,19 @@ const UNGUARDED_LEASES: u32 = 2;
 /// A request to raise the session's counter in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Write {
-    /// The new counter.
+    /// The new counter. It is 0 in a probe, which changes nothing.
     pub counter: u64,
     sent: Timestamp,
+}
+
+impl Write {
+    const fn probe(now: Timestamp) -> Self {
+        Self { counter: 0, sent: now }
+    }
+
+    const fn is_probe(self) -> bool {
+        self.counter == 0
+    }
 }
 
 /// What a member must send. Either request may be lost.
@@ -47,6 +60,8 @@ pub struct Holder {
     /// When a guardian was last able to expel this member, or when the session began.
     guarded_at: Timestamp,
     written_at: Option<Timestamp>,
+    /// When the latest write or probe that the store has answered was sent.
+    store_answered_at: Option<Timestamp>,
     next_tick: Timestamp,
     stream: Option<Stream>,
 }
@@ -74,6 +89,7 @@ impl Holder {
             renewed_at: now,
             guarded_at: now,
             written_at: None,
+            store_answered_at: None,
             next_tick: now,
             stream: None,
         };
@@ -146,6 +162,16 @@ impl Holder {
 
     /// Records that the store has confirmed `write`. Returns the age of the hold that it renews.
     pub fn on_confirmed(&mut self, now: Timestamp, write: Write) -> Option<Duration> {
+        let was_probing = !self.may_defeat_guardian();
+        self.store_answered_at = self.store_answered_at.max(Some(write.sent));
+        if write.is_probe() {
+            // The hold is running out, so the write must not wait for the next tick.
+            if was_probing && self.may_defeat_guardian() {
+                self.next_tick = now;
+            }
+            return None;
+        }
+
         self.confirmed = self.confirmed.max(write.counter);
 
         let is_retiring = self.stream.as_ref().is_some_and(|stream| stream.is_retiring);
@@ -169,7 +195,11 @@ impl Holder {
         stream.is_retiring |= now.since(stream.answered_at) >= self.failover;
         let is_retiring = stream.is_retiring;
         let is_unanswered = stream.unanswered.replace(now).is_some();
-        let write = (is_retiring || is_unanswered).then(|| self.raise(now));
+        let write = if is_unanswered && !self.may_defeat_guardian() {
+            Some(Write::probe(now))
+        } else {
+            (is_retiring || is_unanswered).then(|| self.raise(now))
+        };
 
         // A retiring guardian must not learn the counter that is to defeat it.
         if !is_retiring {
@@ -191,6 +221,11 @@ impl Holder {
         let is_paused =
             has_never_pinged && self.written_at.is_some_and(|at| now.since(at) < self.failover);
         (!self.has_defeated_guardians() && !is_paused).then(|| self.raise(now))
+    }
+
+    /// Returns whether the store has answered a request that was sent after the guardian's last answered ping.
+    fn may_defeat_guardian(&self) -> bool {
+        self.stream.as_ref().is_none_or(|stream| self.store_answered_at > Some(stream.answered_at))
     }
 
     /// Returns whether the store would refuse the request of every guardian so far.
