@@ -89,7 +89,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&data=/data&form=never"]
+          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&data=/data"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN
@@ -165,7 +165,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&voter=no&form=never"]
+          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&voter=no"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN

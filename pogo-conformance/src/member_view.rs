@@ -138,7 +138,7 @@ impl Model {
             Event::Full if !self.is_degraded() => {
                 truth.violation(&self.me, "Full does not follow a degraded Health");
             }
-            Event::Full | Event::Quorum(_) => {}
+            Event::Full | Event::Quorum(_) | Event::ProvedDead(_) => {}
             // The suite writes no valid state records, so it receives no summaries.
             other => {
                 truth.violation(

@@ -104,7 +104,7 @@ pub(crate) const END_OF_ROUND: u64 = 1 << 63;
 pub(crate) const CREDIT: u64 = END_OF_ROUND + 1;
 
 impl<A> Message<A> {
-    /// Returns the notice that precedes a [`Message::PutAck`] if the sender's disk is failing. It is encoded like a
+    /// Returns the notice that precedes a [`Message::PutAck`] if the sender has no working disk. It is encoded like a
     /// [`Signal`].
     pub(crate) const fn in_memory(batch: u64) -> Self {
         Self::Answered(IN_MEMORY | (batch % IN_MEMORY))

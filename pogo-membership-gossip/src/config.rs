@@ -179,7 +179,7 @@ impl GossipConfig {
         Ok(self)
     }
 
-    /// Sets whether this member may form a new cluster if no seed responds.
+    /// Sets whether this member may serve alone from its data directory if no seed responds.
     #[must_use]
     pub const fn form(mut self, form: Form) -> Self {
         self.form = form;

@@ -34,7 +34,7 @@ use crate::{
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
 /// | `failover=2s` | Runs this member's children elsewhere that long after it fails; see [`GossipConfig::failover`]. From 2 to 60 s. |
 /// | `advertise=HOST:PORT` | The address that other members connect to. Default: detected automatically. |
-/// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
+/// | `form=alone`, `never` | Whether a member with records or with `accept_loss=yes` serves alone if no seed responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. A voter that stores state needs it. |
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |

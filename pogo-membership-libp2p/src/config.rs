@@ -251,7 +251,7 @@ impl Libp2pConfig {
         self.timing.shortened(&Self::LOCAL, self.failover)
     }
 
-    /// Sets whether this member may form a new cluster if no peer responds.
+    /// Sets whether this member may serve alone from its data directory if no peer responds.
     #[must_use]
     pub const fn form(mut self, form: Form) -> Self {
         self.form = form;

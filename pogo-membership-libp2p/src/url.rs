@@ -35,7 +35,7 @@ use crate::{
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
 /// | `failover=4s` | Runs this member's children elsewhere that long after it fails; see [`Libp2pConfig::failover`]. From 4 to 60 s. |
-/// | `form=alone`, `never` | Whether to form a new cluster if no peer responds. Default: `alone`. |
+/// | `form=alone`, `never` | Whether a member with records or with `accept_loss=yes` serves alone if no peer responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. A voter that stores state needs it. |
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |

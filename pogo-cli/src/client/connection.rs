@@ -26,8 +26,7 @@ use super::outcome::ClientError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a newly started agent to accept connections.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for an agent to join. A member that finds no peer forms its own cluster after
-/// 15 s.
+/// How long to wait for an agent to join. A restarted member that finds no peer serves alone after 15 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Default response timeout. It is longer than the agent's own request timeouts.

@@ -224,7 +224,7 @@ fn killing_all_members_loses_no_accepted_start_or_stop() {
 
 /// Fills a small private tmpfs that holds the agent's data, then frees the space.
 #[test]
-fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
+fn full_disk_acknowledges_no_start_and_records_persist_once_space_is_freed() {
     let dir = tempfile::tempdir().expect("failed to create directory");
     let disk = dir.path().to_str().expect("path is not UTF-8");
     let machine = Namespace::new();
@@ -246,8 +246,11 @@ fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
     let filled = fs::write(&junk, vec![0; 300 << 10]);
     assert!(filled.is_err(), "the disk should be full");
     let children: Vec<String> = (0..200).map(|at| format!("idle-{at}")).collect();
-    let asked = children.clone();
-    machine.inside(move || asked.iter().for_each(|id| interface(0).start([id])));
+    let specs: Value =
+        children.iter().map(|id| json!({ "id": id, "kind": "idle", "args": null })).collect();
+    let outcomes = machine.inside(move || interface(0).ask("POST", "/v1/children", &specs));
+    let error = outcomes.expect_err("the starts were acknowledged").to_string();
+    assert!(error.contains("no working data directory") && !error.contains("accepted"), "{error}");
     eventually("all children run", WITHIN, || {
         let placements =
             machine.inside(|| interface(0).placements()).map_err(|error| error.to_string())?;

@@ -51,6 +51,11 @@ pub enum Event {
     /// be an isolated process that still runs under this member's name. Sent only in the first
     /// snapshot.
     StrangerLost,
+    /// The process with this boot id has ended, and its kernel has proved that. The event follows the member's `MemberDown`.
+    ///
+    /// A timeout or a closed port is no proof. Only the backends of this workspace send the event.
+    #[doc(hidden)]
+    ProvedDead(crate::id::BootId),
     /// State records were written. A store sends this instead of `Shared`, so that only the members that need a state
     /// read it.
     #[doc(hidden)]

@@ -56,6 +56,11 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
+/// The time between a proof of a process's death and the start of its successors. Other systems can finish the dead
+/// process's short requests meanwhile.
+#[doc(hidden)]
+pub const PROOF_SETTLING_TIME: Duration = Duration::from_millis(250);
+
 /// The key of the owned record that holds a member's address for calls, as a string. Used by
 /// backends that do not track addresses themselves. The node ignores it.
 pub const CALLS_ADDRESS: &str = "c";

@@ -83,6 +83,7 @@ impl ViewDiff {
             | Event::Quorum(_)
             | Event::Health(_)
             | Event::Lost(..)
+            | Event::ProvedDead(_)
             | Event::StrangerLost => {}
         }
         None

@@ -80,6 +80,16 @@ pub trait Network: Debug + Sized + 'static {
         None
     }
 
+    /// Returns whether the operator has lifted the protections of stored state.
+    fn accepts_loss(_config: &Self::Config) -> bool {
+        false
+    }
+
+    /// Returns the names of the seeds for the log, in the order of their indexes.
+    fn seed_names(_config: &Self::Config) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the detection window of the preset, from which the timeouts of requests and joins follow. The default is the
     /// engine's own window.
     fn preset_window(_config: &Self::Config) -> Option<Duration> {

@@ -231,10 +231,16 @@ impl<N: Network> Driver<N> {
             u64::from_le_bytes(random().map_err(randomness)?),
         )?;
         let quorum = N::quorum(&settings.config);
+        let accepts_loss = N::accepts_loss(&settings.config);
+        let seed_names = N::seed_names(&settings.config);
         let preset_window = N::preset_window(&settings.config);
         let Opened { network, engine, gauges } = N::open(settings, me).await?;
         let preset_window = preset_window.unwrap_or(engine.timing.detection);
         let mut engine = Engine::with_preset_window(engine, preset_window, seed, clock.now());
+        engine.name_seeds(seed_names);
+        if accepts_loss {
+            engine.accept_loss();
+        }
         if let Some(size) = quorum {
             engine.use_voter_list(size, disk);
         }

@@ -37,7 +37,8 @@ pub struct Config<A = SocketAddr> {
 /// Policy for a peer that cannot reach any seed (R12).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// Form a single-member cluster after the join timeout.
+    /// Form a single-member cluster after the join timeout, if the data directory has records or a loss is accepted.
+    /// Otherwise wait until every seed has answered.
     Alone,
     /// Keep waiting for a seed.
     Never,
@@ -118,6 +119,8 @@ pub enum Input<A = SocketAddr> {
         /// The cause of the failure.
         error: DialError,
     },
+    /// The kernel of this peer has proved that its process has ended (R53).
+    ProvedDead(PeerId),
     /// This peer's advertised address changed. Links from the old address no longer work.
     Moved(A),
     /// A supervisor joins; answered by [`Output::Joined`] or [`Output::JoinFailed`].
@@ -144,7 +147,7 @@ pub enum Input<A = SocketAddr> {
         /// The operation to perform.
         request: MembershipRequest,
     },
-    /// Enables or disables quorum probes of all peers for a session (R17).
+    /// Enables or disables quorum probes of all peers for a session (R17). Enabling them sends a round at once.
     ProbeAll {
         /// The requesting session.
         session: SessionId,

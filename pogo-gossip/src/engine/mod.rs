@@ -77,6 +77,10 @@ pub struct Engine<A = SocketAddr> {
     config: Config<A>,
     /// The detection window that this peer would have without `failover`.
     preset_window: Duration,
+    /// Whether the operator has lifted the protections of stored state.
+    accepts_loss: bool,
+    /// Whether the shared records are stored in a data directory.
+    has_disk: bool,
     env: Env<A>,
     swim: Swim<A>,
     owned: OwnedStore,
@@ -147,6 +151,8 @@ impl<A: Address> Engine<A> {
             suspicion_times: SuspicionTimes::default(),
             config,
             preset_window,
+            accepts_loss: false,
+            has_disk: false,
         }
     }
 
@@ -166,6 +172,7 @@ impl<A: Address> Engine<A> {
             Input::Received { link, message } => self.on_received(link, message),
             Input::LinkDown(link) => self.on_link_down(link),
             Input::DialFailed { target, error } => self.on_dial_failed(target, &error),
+            Input::ProvedDead(peer) => self.on_proved_dead(peer),
             Input::Moved(addr) => self.on_moved(addr),
             Input::Join { session, .. } if self.has_left() => {
                 let error = MembershipError::SessionEnded;
@@ -173,14 +180,14 @@ impl<A: Address> Engine<A> {
             }
             Input::Join { session, scope, name, boot, metadata, within } => {
                 self.sessions.open(session, scope, name, boot, metadata);
+                self.review_storage();
                 self.add_seeker(session, within);
                 self.begin_bootstrap(within);
             }
             Input::Request { session, call, request } => self.on_request(session, call, request),
             Input::ProbeAll { session, on: true } => {
-                if self.quorum_probes.enable(session) {
-                    self.send_quorum_probes();
-                }
+                self.quorum_probes.enable(session);
+                self.send_quorum_probes();
             }
             Input::ProbeAll { session, on: false } => self.quorum_probes.disable(session),
             Input::Drop(session) => self.on_drop(session),

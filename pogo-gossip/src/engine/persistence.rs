@@ -3,7 +3,7 @@
 //! Records are restored before any peer connects. Outdated ones are then corrected by
 //! last-writer-wins merging (R2) and by the markers left from collected tombstones (R19).
 
-use super::Engine;
+use super::{Engine, bootstrap::Members};
 use crate::{
     peer::Address,
     shared_records::{Change, Page, ScopedKey, SharedStore},
@@ -13,8 +13,15 @@ impl<A: Address> Engine<A> {
     /// Restores records loaded from disk. Must be called before the first input.
     pub fn bring_back(&mut self, records: SharedStore) {
         self.bootstrap.set_restored(!records.is_empty());
+        self.has_disk = true;
         self.shared = records;
         self.shared.mark_restored();
+    }
+
+    /// Keeps a non-voter without a data directory from counting as a durable replica. It relies on the voters' disks.
+    pub(super) fn review_storage(&mut self) {
+        let lacks_disk = self.local_members() == Members::WithoutStorage && !self.accepts_loss;
+        self.writes.set_lacks_disk(lacks_disk);
     }
 
     /// Enables or disables change tracking for shared records.
@@ -22,7 +29,7 @@ impl<A: Address> Engine<A> {
         self.shared.note_changes(on);
     }
 
-    /// Records whether the disk is failing. This peer then does not count as a durable replica of a checkpoint.
+    /// Records whether the disk is failing. This peer then does not count as a durable replica.
     #[cfg(any(test, feature = "runtime"))]
     pub(crate) const fn set_disk_failing(&mut self, is_failing: bool) {
         self.writes.set_disk_failing(is_failing);
@@ -64,6 +71,11 @@ impl<A: Address> Engine<A> {
 
 #[cfg(feature = "runtime")]
 impl<A: Address> Engine<A> {
+    /// Sets the names by which the log refers to the configured seeds.
+    pub(crate) fn name_seeds(&mut self, names: Vec<String>) {
+        self.dialler.name_seeds(names);
+    }
+
     /// Returns whether a record has been replaced or removed since the last call, or in the restored log.
     pub(crate) fn take_obsolete(&mut self) -> bool {
         self.shared.take_obsolete()

@@ -27,9 +27,8 @@ pub(super) struct QuorumProbes {
 }
 
 impl QuorumProbes {
-    /// Enables probes for `session`. Returns whether they were disabled, so that a round is due.
-    pub(super) fn enable(&mut self, session: SessionId) -> bool {
-        self.wanted_by.insert(session)
+    pub(super) fn enable(&mut self, session: SessionId) {
+        self.wanted_by.insert(session);
     }
 
     pub(super) fn disable(&mut self, session: SessionId) {
@@ -104,7 +103,7 @@ mod tests {
         let mut sessions = Sessions::default();
         let mut probes = QuorumProbes::default();
         assert_eq!(probes.begin_round(DETECTION, &peers.topology(), &mut env), None);
-        assert!(probes.enable(open(&mut sessions, 1)));
+        probes.enable(open(&mut sessions, 1));
         let sent = env.now.mono;
         let round = probes.begin_round(DETECTION, &peers.topology(), &mut env);
         assert_eq!(round, Some((1, vec![link(2)])));

@@ -1,4 +1,4 @@
-//! Tracks the links and peers that a peer with a sealed list of voters has not accepted (R42).
+//! Tracks the links and peers that a peer with a sealed or marked list of voters has not accepted (R42).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

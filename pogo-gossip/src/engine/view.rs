@@ -182,6 +182,13 @@ impl View {
         listed.map(|(_, member)| member.peer)
     }
 
+    /// Returns the peers that host a voter of any scope.
+    pub(super) fn all_voter_hosts(&self) -> BTreeSet<PeerId> {
+        let voters =
+            self.members.values().filter(|member| member.info.metadata.role() == Role::Voter);
+        voters.map(|member| member.peer).collect()
+    }
+
     /// Returns whether `peer` hosts a member that votes, or wants to.
     pub(super) fn hosts_applicant(&self, peer: PeerId) -> bool {
         self.members.values().any(|member| member.peer == peer && member.applicant().is_some())

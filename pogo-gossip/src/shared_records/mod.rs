@@ -11,6 +11,7 @@ mod limits;
 mod merkle_tree;
 mod persisted_changes;
 mod restored_specs;
+mod state_marks;
 mod store;
 mod sync;
 mod tombstone_gc;

@@ -87,10 +87,12 @@ pub struct SharedStore {
     pub(super) changes: Option<Vec<Change>>,
     /// Whether a record has been replaced or removed since the last `take_obsolete`.
     pub(super) has_obsolete: bool,
-    /// Whether a list of voters has changed since the last `take_voter_list_change`.
+    /// Whether a list of voters has changed, or got its first state, since the last `take_voter_list_change`.
     pub(super) has_new_voter_list: bool,
     /// The scopes that have a list of voters.
     pub(super) listed_scopes: BTreeSet<Scope>,
+    /// Those of them in which a quorum child has stored a state.
+    pub(super) scopes_with_state: BTreeSet<Scope>,
     /// The state records that merges have replaced, each with its replacement, or `None` if tracking is disabled.
     replaced_states: Option<VecDeque<(ScopedKey, Record, Record)>>,
     restored_specs: RestoredSpecs,
@@ -101,9 +103,16 @@ impl SharedStore {
     /// current one instead.
     pub fn merge(&mut self, key: ScopedKey, record: Record) -> Merged {
         if !key.is_voter_list() {
+            self.note_state(&key, &record);
             return self.store_if_newer(key, record);
         }
-        self.listed_scopes.extend(key.listed_scope());
+
+        if let Some(scope) = key.listed_scope()
+            && self.listed_scopes.insert(scope.clone())
+        {
+            self.note_earlier_states(&scope);
+        }
+
         let combined = self.get(&key).and_then(|stored| voter_lists::combine(stored, &record));
         let merged = self.store_if_newer(key, combined.unwrap_or(record));
         self.has_new_voter_list |= merged == Merged::Applied;

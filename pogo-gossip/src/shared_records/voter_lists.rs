@@ -87,7 +87,7 @@ pub(super) fn combine(stored: &Record, incoming: &Record) -> Option<Record> {
     encode(&list, newer.stamp.version.hlc.saturating_add(1)).filter(|it| it.value != newer.value)
 }
 
-fn decode(record: &Record) -> Option<VoterList> {
+pub(super) fn decode(record: &Record) -> Option<VoterList> {
     postcard::from_bytes(record.value.as_ref()?).ok()
 }
 

@@ -80,7 +80,7 @@ impl fmt::Display for Wait {
         match self {
             Self::Founders { size, has_state: false } => write!(
                 f,
-                "a new cluster needs {} members that want to vote, or {size} after the join timeout",
+                "a new cluster needs {} members that want to vote: start the others",
                 capacity(*size)
             ),
             Self::Founders { size, has_state: true } => write!(

@@ -50,7 +50,7 @@ pub(crate) struct Candidacy {
     pub(crate) disk: DiskId,
     /// The quorum size in the member's URL.
     pub(crate) size: NonZeroU32,
-    /// Whether the member's join timeout has passed without a list.
+    /// Whether the member accepts a loss of data, and its join timeout has passed without a list.
     pub(crate) has_waited: bool,
 }
 
@@ -110,6 +110,14 @@ impl Holder {
         self.name == member.name && member.candidacy.is_none_or(|it| is_same_disk(it.disk))
     }
 
+    /// Returns whether both holders have voted with the same records.
+    fn is_same_voter(&self, other: &Self) -> bool {
+        let disks = self.disk.zip(other.disk);
+        let is_same =
+            disks.map_or_else(|| self.name == other.name, |(mine, theirs)| mine == theirs);
+        is_same && self.has_data && other.has_data
+    }
+
     fn shares_disk_with(&self, member: &Applicant) -> bool {
         self.disk.is_some() && self.disk == member.disk()
     }
@@ -158,13 +166,30 @@ impl VoterList {
 
     /// Returns the key of the record that seals this list.
     pub(crate) fn seal_key(&self) -> Key {
+        Key::new(format!("{SEAL_PREFIX}{}", self.origin()))
+    }
+
+    /// Returns the text that distinguishes this list from those that were founded independently.
+    pub(crate) fn origin(&self) -> String {
         let Origin { unix_millis, founder } = self.origin;
-        Key::new(format!("{SEAL_PREFIX}{unix_millis}-{founder:016x}"))
+        format!("{unix_millis}-{founder:016x}")
+    }
+
+    /// Returns whether the list has admitted a voter.
+    pub(crate) fn has_voter(&self) -> bool {
+        self.holders().any(|holder| holder.has_data)
+    }
+
+    /// Returns whether `other` belongs to another cluster. Two members of one cluster can found lists at the same time, but
+    /// those lists have a voter in common.
+    pub(crate) fn is_of_other_cluster(&self, other: &Self) -> bool {
+        let is_shared = |mine: &Holder| other.holders().any(|theirs| mine.is_same_voter(theirs));
+        self.origin != other.origin && !self.holders().any(is_shared)
     }
 
     /// Returns whether `other` is independent and wins. The older list wins, unless only the newer has admitted a voter.
     pub(crate) fn is_replaced_by(&self, other: &Self) -> bool {
-        let rank = |it: &Self| (it.holders().any(|it| it.has_data), Reverse(it.origin));
+        let rank = |it: &Self| (it.has_voter(), Reverse(it.origin));
         self.origin != other.origin && rank(other) > rank(self)
     }
 

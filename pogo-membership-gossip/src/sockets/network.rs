@@ -11,7 +11,7 @@ use std::{
 };
 
 use pogo_core::{
-    backend::random,
+    backend::{Waiver, random},
     codec::{self, Refusal},
     membership::MembershipError,
 };
@@ -125,6 +125,14 @@ impl Network for Sockets {
 
     fn quorum(config: &GossipConfig) -> Option<std::num::NonZeroU32> {
         config.quorum
+    }
+
+    fn accepts_loss(config: &GossipConfig) -> bool {
+        config.accepts_loss || Waiver::Loss.is_given()
+    }
+
+    fn seed_names(config: &GossipConfig) -> Vec<String> {
+        config.seeds.iter().map(ToString::to_string).collect()
     }
 
     fn data(config: &GossipConfig) -> Option<(&Path, Duration)> {

@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use pogo_conformance::free_address;
 use pogo_core::{
+    backend::Backends,
     membership::{DownReason, Event, Membership, MembershipError, OwnedUpdate},
     record::Key as RecordKey,
 };
-use pogo_membership_gossip::{GossipConfig, GossipMembership, timing::Timing};
+use pogo_membership_gossip::{GossipConfig, GossipMembership, GossipOnly, timing::Timing};
 use tokio::{net::TcpListener, time::timeout};
 
 use super::{Member, WITHIN, assert_works, eventually, joining, keyed, loopback, pair, seeded};
@@ -167,15 +168,23 @@ async fn cancelled_join_releases_its_endpoint() {
 }
 
 #[tokio::test]
-async fn peer_with_silent_seeds_forms_a_cluster_alone_after_the_join_timeout() {
+async fn peer_with_silent_seeds_forms_a_cluster_after_the_join_timeout_only_with_the_waiver() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = loopback().seeds([silent.local_addr().unwrap().to_string()]).unwrap();
-    let backend = GossipMembership::isolated(config).unwrap();
-    assert!(!backend.waits_for_others());
-    let mut join = joining("pogo", "one");
-    join.within = Duration::from_millis(500);
-    let session = timeout(WITHIN, backend.join(join)).await.expect("join timed out").unwrap();
-    assert_eq!(session.me.name.as_str(), "one");
+    let url = format!("gossip://127.0.0.1:0?seeds={}", silent.local_addr().unwrap());
+    let join = |cluster: &str, parameters: &str| {
+        let backend = GossipOnly::open(&format!("{url}{parameters}")).unwrap().membership;
+        let mut join = joining(cluster, "one");
+        join.within = Duration::from_millis(500);
+        async move { backend.join(join).await.unwrap() }
+    };
+
+    // The protected join begins first, so its timeout has passed when the other one ends.
+    let session = tokio::select! {
+        biased;
+        _ = join("protected", "") => panic!("a timeout has founded a cluster"),
+        session = timeout(WITHIN, join("waived", "&accept_loss=yes")) => session,
+    };
+    assert_eq!(session.expect("join timed out").me.name.as_str(), "one");
 }
 
 /// An endpoint leaves with its last session, so a concurrent join must get a new endpoint.

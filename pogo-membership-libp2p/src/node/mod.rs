@@ -204,6 +204,15 @@ impl Network for Node {
         config.quorum
     }
 
+    fn accepts_loss(config: &Libp2pConfig) -> bool {
+        config.accepts_loss || pogo_core::backend::Waiver::Loss.is_given()
+    }
+
+    fn seed_names(config: &Libp2pConfig) -> Vec<String> {
+        let bootstrap = config.bootstrap.iter().map(ToString::to_string);
+        bootstrap.chain(config.mdns.then(|| "mDNS".to_owned())).collect()
+    }
+
     fn data(config: &Libp2pConfig) -> Option<(&Path, Duration)> {
         Some((config.data.as_deref()?, config.timing.detection))
     }

@@ -154,6 +154,11 @@ options! {
     operator_delay: Duration = Duration::from_secs(1), "operator-delay";
     /// The profile that has generated the plan. If there is one, only the promises and the assertions judge the run.
     profile: Option<Profile> = None, "profile";
+    /// Whether the members have `accept_loss=yes`, with which a timeout founds a cluster (gossip only). The profiles turn it
+    /// off, as a deployment does by default.
+    accept_loss: bool = true, "accept-loss";
+    /// Members per 1,000 that get a proof of death after another member's process is killed (gossip and store).
+    proofs: u32 = 0, "proofs";
 }
 
 /// The membership backend of a simulated cluster.

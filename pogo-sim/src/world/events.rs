@@ -70,6 +70,8 @@ pub(super) enum SimEvent {
     Fence(Process),
     /// A process's holder or guardian has an input (R50).
     Hold(Process, HoldEvent),
+    /// The first process gets a proof that the second, which was this member, has ended (R53).
+    Proof(Process, Process, pogo_core::id::MemberId),
     /// The deadline passes by which members must have replaced half-open streams.
     Noticed,
     /// A slow process handles an event that it had delayed.
@@ -93,6 +95,7 @@ impl SimEvent {
             | Self::Delivery(process, _)
             | Self::Fence(process)
             | Self::Hold(process, _)
+            | Self::Proof(process, ..)
             | Self::Late(process, _) => Some(process),
             Self::Op(_)
             | Self::Restart(_)

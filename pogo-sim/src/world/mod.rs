@@ -32,6 +32,7 @@ mod operator;
 mod output_hash;
 mod phases;
 mod plan_execution;
+mod proofs;
 mod real_children;
 mod recovery;
 mod replacements;
@@ -370,6 +371,7 @@ impl World {
             SimEvent::Resume(process) => self.resume(&process),
             SimEvent::Fence(process) => self.fence(&process),
             SimEvent::Hold(process, event) => self.on_hold_event(&process, event),
+            SimEvent::Proof(watcher, dead, member) => self.on_proof(&watcher, &dead, member),
             SimEvent::Noticed => self.end_temporary_partition(),
             SimEvent::Late(process, event) => self.late(&process, *event),
         }

@@ -122,8 +122,11 @@ impl World {
         self.end_twin(name);
         self.strike_announced(name);
         self.suspect_children(name);
-        let Some((process, _)) = self.end_process(name) else { return };
+        let Some((process, up)) = self.end_process(name) else { return };
         self.backend.crash(clock, &process, silent);
+        if let Some(member) = up.node.inspect().me().filter(|_| !silent) {
+            self.prove_death(&process, member);
+        }
         self.record(Fact::Crashed { host: name.clone(), silent });
         self.last_end = self.now;
         self.lose_changes();

@@ -6,6 +6,7 @@
 
 pub(crate) mod drains;
 pub(crate) mod duplicates;
+mod proofs;
 pub(crate) mod restarts;
 pub(crate) mod starts;
 pub(crate) mod states;

@@ -92,6 +92,24 @@ pub(super) const MUTANTS: &[Mutant] = &[
         3,
     ),
     of(
+        "timeout founds a cluster",
+        "new machines that reach no seed found a second cluster (R12)",
+        Over::Profile(Profile::Core, BackendKind::Gossip),
+        200,
+    ),
+    of(
+        "released holder is not fenced",
+        "a write that outlasts the release of its child is repeated (R9)",
+        Over::Saved("gossip-released-holder-repeats-no-checkpoint"),
+        1,
+    ),
+    of(
+        "heal keeps only the newer spec",
+        "a partition of `memory://` loses a pause that no running member knows (R32)",
+        Over::Saved("hub-heal-combines-pause-with-replacement"),
+        1,
+    ),
+    of(
         "renamed disk keeps its vote",
         "a clone of a voter's disk counts without a copy (R42)",
         Over::Plan(plans::CLONED_DISK),

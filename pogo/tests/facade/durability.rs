@@ -44,8 +44,12 @@ async fn each_remedy_lets_the_member_start() {
 
 #[tokio::test]
 async fn member_without_state_and_non_voter_need_no_directory() {
-    let stateless = gossip("stateless", "").start().await.unwrap();
-    let non_voter = gossip("non-voter", "&voter=no").kind(Counter).start().await.unwrap();
+    let stateless = gossip("stateless", "&name=a").start().await.unwrap();
+    let endpoints = pogo::gossip::endpoints();
+    let seed = endpoints.iter().find(|endpoint| endpoint.cluster.as_str() == "stateless").unwrap();
+
+    let parameters = format!("&name=b&voter=no&seeds={}", seed.addr);
+    let non_voter = gossip("stateless", &parameters).kind(Counter).start().await.unwrap();
 
     for member in [stateless, non_voter] {
         assert_eq!(member.specs().await.unwrap(), []);

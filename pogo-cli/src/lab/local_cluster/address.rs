@@ -130,7 +130,7 @@ impl Template {
     ///
     /// Gossip and libp2p get a majority as their quorum, and stores get a listener for calls. A
     /// parameter that the URL already has is not changed. If the number of agents is even, one does not vote, because a
-    /// cluster with a free seat is founded only after the join timeout.
+    /// cluster with a free seat is not founded.
     pub(super) fn for_entities(&self, voters: u16) -> Self {
         let mut template = Self { url: with_calls(&self.url), peers: self.peers.clone() };
         if let Some(Peers { query, .. }) = &mut template.peers

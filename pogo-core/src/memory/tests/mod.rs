@@ -220,6 +220,7 @@ impl Replay {
             | Event::ReadOnly(_)
             | Event::Full
             | Event::Quorum(_)
+            | Event::ProvedDead(_)
             | Event::StrangerLost => {}
         }
     }

@@ -81,6 +81,9 @@ impl Node {
                 self.session.may_be_apart = true;
                 self.notify_takeover(takeover::Event::UnidentifiedLoss);
             }
+            membership::Event::ProvedDead(boot) => {
+                self.notify_takeover(takeover::Event::DeathProved(boot));
+            }
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => {
                 self.session.is_full = false;

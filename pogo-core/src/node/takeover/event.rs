@@ -101,6 +101,8 @@ pub(in crate::node) enum Event<'a> {
         role: Role,
         timing: Option<TimingRecord>,
     },
+    /// The kernel of a member that has been removed has proved that its process has ended (R53).
+    DeathProved(BootId),
     /// This member could not reach a peer when it joined. That unidentified peer may still be running.
     UnidentifiedLoss,
     /// An operator has forgotten or readmitted a voter. `has_settled` is false if this member's view has never settled.
@@ -116,7 +118,7 @@ pub(in crate::node) enum Event<'a> {
 /// An action that the takeover requires.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::node) enum Effect {
-    /// Make the backend probe every member.
+    /// Make the backend probe every member, now and at intervals.
     ProbeAll,
     /// Send [`Event::ContactRead`] at this time, unless an earlier reading is scheduled.
     ReadContactBy(Timestamp),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     absence::{Absence, Progress, Witness},
     obstacle::Obstacle,
+    proofs::Proof,
 };
 use crate::{
     id::{BootId, MemberId, MemberName},
@@ -39,6 +40,7 @@ struct Loss {
     has_stopped: bool,
     /// Whether the voter cannot have received a child.
     is_childless: bool,
+    proof: Option<Proof>,
     /// The durations that the voter has published.
     timing: Option<TimingRecord>,
     absence: Absence,
@@ -133,6 +135,7 @@ impl LostMembers {
                 has_name_left: false,
                 has_stopped: false,
                 is_childless: false,
+                proof: None,
                 timing,
                 absence: Absence::default(),
             };
@@ -142,6 +145,32 @@ impl LostMembers {
 
     pub(super) fn mark_childless(&mut self, boot: BootId) {
         self.voters.entry(boot).and_modify(|loss| loss.is_childless = true);
+    }
+
+    /// Records the first proof for a lost voter. It says nothing about another process with the same name.
+    pub(super) fn add_proof(&mut self, dead: BootId, proof: Proof) {
+        let Some(name) = self.voters.get(&dead).map(|loss| loss.name.clone()) else { return };
+
+        for (boot, loss) in &mut self.voters {
+            if *boot == dead || (loss.name == name && is_mutated("proof counts for a name")) {
+                loss.proof.get_or_insert(proof);
+            }
+        }
+    }
+
+    pub(super) fn set_proof(&mut self, boot: BootId, proof: Proof) {
+        self.voters.entry(boot).and_modify(|loss| loss.proof = Some(proof));
+    }
+
+    /// Returns the proofs of the voters whose wait has not ended.
+    pub(super) fn unused_proofs(&self) -> Vec<(BootId, Proof)> {
+        let awaited = self.voters.iter().filter(|(_, loss)| !loss.has_stopped);
+        awaited.filter_map(|(boot, loss)| Some((*boot, loss.proof?))).collect()
+    }
+
+    /// Records that one lost voter runs no child.
+    pub(super) fn end_wait(&mut self, boot: BootId) {
+        self.voters.entry(boot).and_modify(|loss| loss.has_stopped = true);
     }
 
     pub(super) fn clear_childless(&mut self) {

@@ -76,6 +76,7 @@ mod liveness;
 mod lost_members;
 mod obstacle;
 mod prior_grace;
+mod proofs;
 #[cfg(test)]
 pub(super) mod tests;
 mod unknown_voters;
@@ -183,6 +184,7 @@ impl Takeover {
                 self.on_member_gone(id, role, timing, reason, facts);
             }
             Event::LossLearned { id, role, timing } => self.on_loss(id, role, timing, facts),
+            Event::DeathProved(boot) => self.on_death_proved(boot, facts),
             Event::UnidentifiedLoss => self.lost.add_unidentified(),
             Event::ForgottenChanged { has_settled } => self.restart_waits(has_settled, facts),
             Event::FailuresRead { has_one_member_list } => {

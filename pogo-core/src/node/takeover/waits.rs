@@ -329,6 +329,8 @@ impl Takeover {
         if !self.uses_quorum() {
             return;
         }
+        self.apply_proofs(facts);
+
         let grace = self.longest_grace.max(grace(Shutdown::default()));
         self.end_wait_for_unknown_voters(grace, facts);
 

@@ -7,6 +7,7 @@
 //! | Finished wait | Lost voters that no view has listed since | [`Takeover::update_waits`] |
 //! | Exemption | A lost voter, for the children that it cannot have started | [`Takeover::exempt`] |
 //! | Childless | A lost voter that was never eligible for children | [`super::childless`] |
+//! | Proof of death | A lost voter whose process has ended | [`super::proofs`] |
 //! | Joiner | An unknown voter that has since reported its children here | [`super::unknown_voters`] |
 //! | All voters present | Unknown voters | [`Takeover::are_all_voters_present`] |
 //! | Peers have waited | Unknown voters | [`Takeover::have_peers_waited`] |

@@ -534,7 +534,8 @@ impl<B: Backends> Builder<B> {
     /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
     ///
     /// With the built-in backends, the timeout restarts whenever part of the cluster's state arrives. On a store,
-    /// the wait for the lease of a crashed process with the same name does not count.
+    /// the wait for the lease of a crashed process with the same name does not count. On gossip and libp2p, a member without
+    /// records waits without a limit until it has met a running member, or every seed has answered.
     pub const fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
         self

@@ -5,16 +5,22 @@
 //! in sync. This keeps the new member from starting a child that already runs elsewhere or
 //! overwriting an existing record. The wait for a silent peer is limited to the failure detection
 //! window.
+//!
+//! A peer without records reads only from a peer that belongs to a cluster, unless it may found one (`founding`).
 
+mod founding;
 mod progress;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use pogo_core::{membership::MembershipError, time::Timestamp};
+use pogo_core::{membership::MembershipError, mutant::is_mutated, time::Timestamp};
 
-use self::progress::JoinProgress;
+use self::{
+    founding::{Obstacle, WaitLog},
+    progress::JoinProgress,
+};
 use super::{Form, LinkId, dialling::Seeds, env::Env, timers::Timer, topology::Topology};
 use crate::{
     LOG,
@@ -34,8 +40,23 @@ pub(super) struct Bootstrap {
     detection: Duration,
     /// Whether shared records were loaded from disk.
     is_restored: bool,
+    /// Whether a timeout may found a cluster.
+    accepts_loss: bool,
+    /// Whether the last review found that the search must continue without a time limit.
+    awaits_cluster: bool,
     phase: Phase,
     progress: JoinProgress,
+    wait_log: WaitLog,
+}
+
+/// What the roles of a peer's members allow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Members {
+    /// All of them are clients, which never form a cluster.
+    Clients,
+    /// None of them votes, and the peer has no data directory.
+    WithoutStorage,
+    Founders,
 }
 
 #[derive(Debug)]
@@ -50,10 +71,12 @@ enum Phase {
     Done { gathering_until: Timestamp },
 }
 
-/// The next step of a search that has found no peer to read from.
+/// The next step of a search.
 #[derive(Debug)]
 pub(super) enum Search {
     Continue,
+    /// Read the shared records over this link.
+    Read(LinkId),
     /// Every seed has rejected this peer, so the joins fail with this error.
     Rejected(MembershipError),
     /// Form a single-member cluster.
@@ -68,7 +91,30 @@ impl Bootstrap {
         now: Timestamp,
     ) -> Self {
         let progress = JoinProgress::new(now, Duration::ZERO);
-        Self { backend, form, detection, is_restored: false, phase: Phase::Idle, progress }
+        Self {
+            backend,
+            form,
+            detection,
+            is_restored: false,
+            accepts_loss: false,
+            awaits_cluster: false,
+            phase: Phase::Idle,
+            progress,
+            wait_log: WaitLog::default(),
+        }
+    }
+
+    /// Lets a peer without records form a cluster after the join timeout, like one that has records.
+    pub(super) const fn accept_loss(&mut self) {
+        self.accepts_loss = true;
+    }
+
+    /// Returns whether this peer is searching, and needs evidence that no cluster exists before it founds one.
+    pub(super) fn needs_evidence(&self) -> bool {
+        self.is_discovering()
+            && !self.is_restored
+            && !self.accepts_loss
+            && !is_mutated("timeout founds a cluster")
     }
 
     /// Records whether shared records were loaded from disk.
@@ -99,18 +145,24 @@ impl Bootstrap {
         }
     }
 
-    /// Decides whether to continue a search that has found no source. A peer that has only clients
-    /// never forms a cluster.
+    /// Decides the next step of a search.
     pub(super) fn review_search<A: Address>(
         &mut self,
         seeds: &Seeds,
         topology: &Topology<'_, A>,
-        has_only_clients: bool,
+        members: Members,
         now: Timestamp,
     ) -> Search {
         let Phase::Discovering { since, until } = self.phase else { return Search::Continue };
         let is_alone = topology.swim.is_alone();
         let elapsed = now.since(since);
+
+        let obstacle = Obstacle::find(members == Members::Founders, seeds, topology)
+            .filter(|_| self.needs_evidence());
+        self.awaits_cluster = obstacle.is_some() && members != Members::Clients;
+        if let Some(link) = choose_source(topology, obstacle.is_some()) {
+            return Search::Read(link);
+        }
 
         if elapsed >= REJECTION_GRACE
             && is_alone
@@ -120,8 +172,13 @@ impl Bootstrap {
             return Search::Rejected(MembershipError::Denied { backend: self.backend, reason });
         }
 
+        if let Some(obstacle) = obstacle.filter(|_| self.awaits_cluster) {
+            self.wait_log.log(obstacle, seeds, now);
+            return Search::Continue;
+        }
+
         let has_others = seeds.has_unseen() || !is_alone;
-        let may_be_alone = self.form == Form::Alone && !has_only_clients;
+        let may_be_alone = self.form == Form::Alone && members != Members::Clients;
         let keeps_looking =
             has_others || seeds.awaits_former_peers(elapsed, !topology.links.is_empty());
         if may_be_alone && (!keeps_looking || now >= until) {
@@ -210,6 +267,18 @@ impl Bootstrap {
             || swim.live_peers().all(|peer| view.has_peer(peer) && (!is_mesh || is_read(peer)));
         now >= gathering_until || (seeds.are_all_tried() && all_visible())
     }
+}
+
+/// Returns the link from which to read the shared records. With `needs_cluster`, its peer must belong to a cluster.
+fn choose_source<A: Address>(topology: &Topology<'_, A>, needs_cluster: bool) -> Option<LinkId> {
+    let Topology { links, view, .. } = topology;
+
+    // A peer publishes members, and starts anti-entropy, only after its own bootstrap.
+    let has_cluster = |link: &LinkId| {
+        links.has_deferred_root(*link)
+            || links.peer(*link).is_some_and(|peer| view.hosts_member(peer))
+    };
+    links.in_step().find(|link| !needs_cluster || has_cluster(link))
 }
 
 fn log_forming_alone(seeds: &Seeds, has_others: bool) {

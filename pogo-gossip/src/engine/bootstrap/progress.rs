@@ -121,11 +121,12 @@ impl Bootstrap {
         is_awaited && is_transfer(message)
     }
 
-    /// Returns whether the first join has received data within its timeout, or is in its final,
-    /// time-limited steps.
+    /// Returns whether the first join must not time out: it waits for evidence that no cluster exists, has received data
+    /// within its timeout, or is in its final, time-limited steps.
     pub(in crate::engine) fn is_progressing(&self, now: Timestamp) -> bool {
         match self.phase {
             Phase::Idle => false,
+            Phase::Discovering { .. } if self.awaits_cluster => true,
             Phase::Discovering { until, .. } | Phase::Reading { until, .. } => {
                 self.progress.has_received_data && now < until
             }
@@ -138,8 +139,8 @@ impl Bootstrap {
 
 /// Returns whether `message` belongs to a transfer of existing records.
 fn is_transfer<A>(message: &Message<A>) -> bool {
-    // A peer sends its lists of voters and their seals on every new link, so they show no progress.
-    let is_data = |key: &ScopedKey| !key.is_voter_list() && !key.is_seal();
+    // A peer sends its lists of voters, their seals and their marks on every new link, so they show no progress.
+    let is_data = |key: &ScopedKey| !key.is_voter_list() && !key.is_seal() && !key.is_state_mark();
     message.is_partial_frame()
         || matches!(message, Message::Owned(delta) if delta.more)
         || matches!(message, Message::Sync(SyncMessage::Page { .. }))

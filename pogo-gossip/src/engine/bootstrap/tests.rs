@@ -23,35 +23,35 @@ fn begun(form: Form, env: &mut Env<SocketAddr>) -> Bootstrap {
 }
 
 /// Returns the result of a search whose only seed fails with `error`, after `elapsed`.
-fn search(form: Form, has_only_clients: bool, error: &DialError, elapsed: Duration) -> Search {
+/// The peer has records on its disk.
+fn search(form: Form, members: Members, error: &DialError, elapsed: Duration) -> Search {
     let peers = Peers::linked(&[]);
     let mut env = env();
     let mut dialler = Dialler::new(1, &Timing::LOCAL);
     dialler.on_failed(&Target::Seed(0), error, &peers.swim);
     let mut bootstrap = begun(form, &mut env);
-    bootstrap.review_search(
-        dialler.seeds(),
-        &peers.topology(),
-        has_only_clients,
-        env.now.mono + elapsed,
-    )
+    bootstrap.set_restored(true);
+    bootstrap.review_search(dialler.seeds(), &peers.topology(), members, env.now.mono + elapsed)
 }
 
 #[test]
 fn peer_forms_a_cluster_alone_only_after_the_timeout_and_if_allowed() {
     let error = DialError::Refused;
-    assert!(matches!(search(Form::Alone, false, &error, WITHIN / 2), Search::Continue));
-    assert!(matches!(search(Form::Alone, false, &error, WITHIN), Search::FormAlone));
-    assert!(matches!(search(Form::Alone, true, &error, WITHIN), Search::Continue));
-    assert!(matches!(search(Form::Never, false, &error, WITHIN), Search::Continue));
+    assert!(matches!(search(Form::Alone, Members::Founders, &error, WITHIN / 2), Search::Continue));
+    assert!(matches!(search(Form::Alone, Members::Founders, &error, WITHIN), Search::FormAlone));
+    assert!(matches!(search(Form::Alone, Members::Clients, &error, WITHIN), Search::Continue));
+    assert!(matches!(search(Form::Never, Members::Founders, &error, WITHIN), Search::Continue));
 }
 
 #[test]
 fn rejection_fails_the_join_after_a_grace_period() {
     let error = DialError::Rejected("wrong key".to_owned());
-    assert!(matches!(search(Form::Alone, false, &error, Duration::ZERO), Search::Continue));
     assert!(matches!(
-        search(Form::Alone, false, &error, REJECTION_GRACE),
+        search(Form::Alone, Members::Founders, &error, Duration::ZERO),
+        Search::Continue
+    ));
+    assert!(matches!(
+        search(Form::Alone, Members::Founders, &error, REJECTION_GRACE),
         Search::Rejected(MembershipError::Denied { reason, .. }) if reason == "wrong key"
     ));
 }

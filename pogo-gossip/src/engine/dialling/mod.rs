@@ -66,6 +66,19 @@ impl<A: Address> Dialler<A> {
         self.seeds.add_former_peers(addresses, has_fixed_port);
     }
 
+    #[cfg(feature = "runtime")]
+    pub(super) fn name_seeds(&mut self, names: Vec<String>) {
+        self.seeds.set_names(names);
+    }
+
+    /// Makes every configured seed answer again.
+    pub(super) fn ask_seeds_again(&mut self, swim: &Swim<A>, env: &mut Env<A>) {
+        self.seeds.forget_answers();
+        for seed in self.seeds.configured() {
+            self.back_off(Target::Seed(seed), swim, env);
+        }
+    }
+
     /// Dials the seeds, the former peers and the known peers, for a join that may take `within`.
     pub(super) fn discover(
         &mut self,

@@ -28,8 +28,8 @@ impl<A: Address> Engine<A> {
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         match self.writes.begin(waiter, payload, quorum, &topology, &self.shared, &mut self.env) {
             Begun::Pending(id) => Some(id),
-            Begun::Done(answer) => {
-                self.answer(waiter, answer);
+            Begun::Done(resolution) => {
+                self.resolve(resolution);
                 None
             }
         }
@@ -67,16 +67,21 @@ impl<A: Address> Engine<A> {
 
         let topology = Topology::new(&self.swim, &self.links, &self.view);
         let checked = self.writes.check(id, &topology, &self.shared, &mut self.env);
-        match checked.resolution {
-            Some(Resolution::Answer(waiter, answer)) => self.answer(waiter, answer),
-            Some(Resolution::Ambiguous { call, error, records }) => {
-                self.sessions.notify_shared(records, None, &mut self.env);
-                self.env.refuse(call, error);
-            }
-            None => {}
+        if let Some(resolution) = checked.resolution {
+            self.resolve(resolution);
         }
 
         self.complete_leaves(checked.leaves);
+    }
+
+    fn resolve(&mut self, resolution: Resolution) {
+        match resolution {
+            Resolution::Answer(waiter, answer) => self.answer(waiter, answer),
+            Resolution::Ambiguous { call, error, records } => {
+                self.sessions.notify_shared(records, None, &mut self.env);
+                self.env.refuse(call, error);
+            }
+        }
     }
 
     /// Delivers the result of a write to its waiter.

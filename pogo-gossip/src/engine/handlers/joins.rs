@@ -10,7 +10,7 @@ use pogo_core::{
 use crate::{
     engine::{
         Engine, LinkId, Output, SessionId,
-        bootstrap::Search,
+        bootstrap::{Members, Search},
         dialling::target_of,
         sessions::{NameStatus, NamingStep},
         timers::Timer,
@@ -22,8 +22,15 @@ use crate::{
 };
 
 impl<A: Address> Engine<A> {
-    /// Returns whether the first join has received data within its timeout, or is in its final,
-    /// time-limited steps.
+    /// Lifts the protections of stored state: a timeout may found a cluster, clusters with state merge, and a non-voter
+    /// acknowledges writes from its memory. Must be called before the first input.
+    pub const fn accept_loss(&mut self) {
+        self.accepts_loss = true;
+        self.bootstrap.accept_loss();
+    }
+
+    /// Returns whether the first join must not time out: it waits for evidence that no cluster exists, has received data
+    /// within its timeout, or is in its final, time-limited steps.
     pub fn is_join_progressing(&self) -> bool {
         self.bootstrap.is_progressing(self.env.now.mono)
     }
@@ -47,19 +54,27 @@ impl<A: Address> Engine<A> {
             return self.fail_joins(&error);
         }
 
-        let source = self.links.in_step().next();
-        if let Some(link) = source {
-            self.bootstrap.read_from(link, self.shared.len(), &mut self.env);
-            return self.request_shared_records(link);
-        }
-
         let topology = Topology::new(&self.swim, &self.links, &self.view);
-        let has_only_clients = self.sessions.are_all_clients();
+        let members = self.local_members();
         let now = self.env.now.mono;
-        match self.bootstrap.review_search(self.dialler.seeds(), &topology, has_only_clients, now) {
+        match self.bootstrap.review_search(self.dialler.seeds(), &topology, members, now) {
             Search::Continue => {}
+            Search::Read(link) => {
+                self.bootstrap.read_from(link, self.shared.len(), &mut self.env);
+                self.request_shared_records(link);
+            }
             Search::Rejected(error) => self.fail_joins(&error),
             Search::FormAlone => self.finish_bootstrap(),
+        }
+    }
+
+    pub(in crate::engine) fn local_members(&self) -> Members {
+        if self.sessions.are_all_clients() {
+            Members::Clients
+        } else if self.has_disk || self.sessions.has_applicant() {
+            Members::Founders
+        } else {
+            Members::WithoutStorage
         }
     }
 

@@ -104,6 +104,11 @@ impl<A: Address> Engine<A> {
         self.close_links(peer);
         self.dialler.redial_failed_peer(peer, &self.swim, &mut self.env);
         self.dialler.redial_seeds_of(peer, &self.swim, &mut self.env);
+
+        // The peer may have answered for a seed, and have had a cluster that this one has not read yet.
+        if self.bootstrap.needs_evidence() && before.is_some_and(|life| life < Life::Dead) {
+            self.dialler.ask_seeds_again(&self.swim, &mut self.env);
+        }
     }
 
     /// Stops waiting for responses from a peer that failed or left.

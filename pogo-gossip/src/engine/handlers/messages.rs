@@ -54,7 +54,7 @@ impl<A: Address> Engine<A> {
             Message::Put { batch, records, more } => {
                 self.merge_and_forward(link, records);
                 if !more {
-                    if self.writes.is_disk_failing() {
+                    if self.writes.is_in_memory() {
                         self.links.send(link, Message::in_memory(batch), &mut self.env);
                     }
                     let acknowledgement = Acknowledgement::Remote(link, batch);

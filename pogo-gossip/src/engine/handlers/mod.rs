@@ -10,6 +10,7 @@ mod joins;
 mod liveness;
 mod local_members;
 mod messages;
+mod proofs;
 mod replication;
 mod requests;
 mod seals;

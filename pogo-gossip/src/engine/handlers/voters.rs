@@ -38,7 +38,8 @@ impl<A: Address> Engine<A> {
 
     /// Registers a session whose join may take `within`.
     pub(in crate::engine) fn add_seeker(&mut self, id: SessionId, within: Duration) {
-        let founds_at = (self.config.form == Form::Alone).then(|| self.env.now.mono + within);
+        let may_time_out = self.accepts_loss && self.config.form == Form::Alone;
+        let founds_at = may_time_out.then(|| self.env.now.mono + within);
         self.voters.seekers.insert(id, Seeker { founds_at, ..Seeker::default() });
     }
 
@@ -70,7 +71,9 @@ impl<A: Address> Engine<A> {
     }
 
     fn read_voter_lists(&mut self) {
-        let mut has_changed = false;
+        // Voters without disks found a new list whenever all of them restart, and must then absorb the remaining members.
+        let mut has_changed =
+            self.has_disk && !self.accepts_loss && self.shared.mark_lists_with_state();
         for scope in self.shared.listed_scopes() {
             if let Some(list) = self.shared.voter_list(scope) {
                 has_changed |= self.view.set_voter_list(scope, list);
@@ -85,10 +88,12 @@ impl<A: Address> Engine<A> {
     /// Sends the lists without flow control. No later acknowledgement may overtake them on any link, or its receiver could
     /// count it together with that of a replaced voter.
     ///
-    /// The lists of all scopes and their seals are sent, so that no peer relays records from before a restore unnoticed.
+    /// The lists of all scopes are sent with their seals and marks, so that no peer relays the records of another cluster unnoticed.
     pub(super) fn send_voter_lists(&mut self, links: Vec<LinkId>) {
-        let records_of =
-            |scope| [self.shared.voter_list_record(scope), self.shared.seal_record(scope)];
+        let shared = &self.shared;
+        let records_of = |scope| {
+            [shared.voter_list_record(scope), shared.seal_record(scope), shared.state_mark(scope)]
+        };
         let records: Vec<_> = self.shared.listed_scopes().flat_map(records_of).flatten().collect();
         if !records.is_empty() && !links.is_empty() {
             let message = Message::Sync(SyncMessage::Records { records, last: false });

@@ -233,6 +233,10 @@ impl<A: Address> Links<A> {
         }
     }
 
+    pub(super) fn has_deferred_root(&self, id: LinkId) -> bool {
+        self.by_id.get(&id).is_some_and(|link| link.deferred_root.is_some())
+    }
+
     pub(super) fn take_deferred_roots(&mut self) -> Vec<(LinkId, SyncMessage)> {
         let links = self.by_id.iter_mut();
         links.filter_map(|(id, link)| Some((*id, link.deferred_root.take()?))).collect()

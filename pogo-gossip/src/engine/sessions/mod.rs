@@ -221,6 +221,11 @@ impl Sessions {
             && self.all.values().all(|session| session.metadata.role() == Role::Client)
     }
 
+    /// Returns whether the member of any session wants to vote.
+    pub(super) fn has_applicant(&self) -> bool {
+        self.all.values().any(Session::wants_to_vote)
+    }
+
     /// Returns the newest session of a local member that has not ended.
     pub(super) fn of(&self, scope: &Scope, boot: BootId) -> Option<SessionId> {
         let open = self.all.iter().filter(|(_, session)| !matches!(session.state, State::Ended));

@@ -72,8 +72,9 @@ fn first_member_without_seeds_joins_immediately() {
 }
 
 #[test]
-fn silent_seeds_are_waited_for_and_then_found_later() {
+fn with_the_waiver_silent_seeds_are_waited_for_and_then_found_later() {
     let mut net = Net::new(2);
+    net.hosts[1].accepts_loss = true;
     net.join(1, "m1");
     net.run(Duration::from_secs(14));
     assert!(net.hosts[1].joined.is_empty(), "the join should wait for the seed");

@@ -6,6 +6,7 @@ mod departed_peers;
 mod dumps;
 mod failures;
 mod former_peers;
+mod founding;
 mod joining;
 mod keepalive;
 mod merges;

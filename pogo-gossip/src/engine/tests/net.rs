@@ -40,6 +40,7 @@ pub(super) struct Host {
     pub(super) engine: Option<Engine>,
     pub(super) seeds: Vec<usize>,
     pub(super) form: Form,
+    pub(super) accepts_loss: bool,
     pub(super) metadata: MemberMetadata,
     /// Offset of the host's wall clock.
     pub(super) ahead: Duration,
@@ -137,6 +138,7 @@ impl Net {
             engine: None,
             seeds: if number == 0 { vec![] } else { vec![0] },
             form: Form::Alone,
+            accepts_loss: false,
             metadata: MemberMetadata::default(),
             ahead: Duration::ZERO,
             paused: false,
@@ -228,7 +230,10 @@ impl Net {
             mesh: FULL_MESH,
             trust: Trust::default(),
         };
-        it.engine = Some(Engine::new(config, number, now));
+        let engine = it.engine.insert(Engine::new(config, number, now));
+        if it.accepts_loss {
+            engine.accept_loss();
+        }
     }
 
     /// Starts the process if need be, and joins.

@@ -258,17 +258,25 @@ fn outcome(key: &str, (hosts, failing): (usize, usize), quorum: u32) -> PutOutco
         (MembershipRequest::Put(puts), Some(size)) => MembershipRequest::PutToQuorum(puts, size),
         (request, _) => request,
     };
-    let (_, Answer::Put(mut outcomes)) = net.ask(0, request) else { panic!("the write failed") };
-    outcomes.remove(0)
+    match net.ask(0, request).1 {
+        Answer::Put(mut outcomes) => outcomes.remove(0),
+        Answer::Failed(pogo_core::membership::MembershipError::Ambiguous { .. }) => {
+            assert!(super::records(&net, 0).contains(&key.to_owned()), "the writer must know it");
+            PutOutcome::Ambiguous
+        }
+        answer => panic!("{answer:?}"),
+    }
 }
 
 #[test]
-fn checkpoint_needs_a_working_disk_or_a_quorum_of_them() {
+fn spec_or_checkpoint_needs_a_working_disk_or_a_quorum_of_them() {
     for (disks, quorum) in [((1, 1), 0), ((3, 3), 0), ((3, 2), 2)] {
         assert_eq!(outcome("state/a", disks, quorum), PutOutcome::Ambiguous, "{disks:?}");
-        assert_eq!(outcome("spec/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
+        assert_eq!(outcome("spec/a", disks, quorum), PutOutcome::Ambiguous, "{disks:?}");
+        assert_eq!(outcome("member/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
     }
     for (disks, quorum) in [((1, 0), 0), ((3, 2), 0), ((3, 1), 2)] {
         assert_eq!(outcome("state/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
+        assert_eq!(outcome("spec/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
     }
 }

@@ -28,6 +28,8 @@ const PEER: usize = 2;
 const RELAY: usize = 3;
 
 fn start(net: &mut Net, host: usize, seeds: &[usize]) {
+    // The old voter founds its cluster although its seeds are unreachable.
+    net.hosts[host].accepts_loss = host == OLD;
     net.hosts[host].seeds = seeds.to_vec();
     net.start(host);
     let disk = DiskId { number: net.now.as_nanos(), is_inherited: false };

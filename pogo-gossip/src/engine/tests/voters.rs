@@ -58,6 +58,8 @@ fn two_empty_voters_are_no_quorum_until_they_have_copied_from_the_third() {
         net.cut(&[0, 1], &[2]);
         for host in [0, 1] {
             net.kill(host);
+            // Otherwise they would not even join.
+            net.hosts[host].accepts_loss = true;
             net.hosts[host].form = form;
         }
         (0..2).for_each(|host| boot(&mut net, host));

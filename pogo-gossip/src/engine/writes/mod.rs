@@ -10,8 +10,8 @@
 //!
 //! A client's copy does not count. No write waits for a client, and a client's own write needs one more acknowledgement.
 //!
-//! A peer whose disk is failing does not count for a checkpoint or an alarm. If too few other peers
-//! have such a record, its outcome is ambiguous, so that the member repeats the write.
+//! A peer whose disk is failing, or a non-voter without a disk, does not count for a spec, a checkpoint or an alarm. If too
+//! few other peers have such a record, its outcome is ambiguous, so that the member repeats the write.
 //!
 //! The at-most-once start marker of a temporary child waits a full detection window for all peers.
 //! A peer that lacks the marker would start the child again if the writer died (R5).
@@ -52,8 +52,8 @@ type Records = Vec<(ScopedKey, Record)>;
 pub(super) enum Begun {
     /// The write with this id waits for acknowledgements.
     Pending(u64),
-    /// No acknowledgement is needed, so the waiter gets this answer.
-    Done(Answer),
+    /// No acknowledgement is needed, so this is the result.
+    Done(Resolution),
 }
 
 /// The result of a write, for its waiter.
@@ -93,6 +93,8 @@ pub(super) struct Writes {
     detection: Duration,
     /// Whether this peer has a data directory that it cannot write to.
     is_disk_failing: bool,
+    /// Whether this peer has no data directory, and relies on those of others.
+    lacks_disk: bool,
     open: BTreeMap<u64, Write>,
     last: u64,
     /// The version of this peer's owned records that each peer has acknowledged.
@@ -108,6 +110,7 @@ impl Writes {
             backend,
             detection,
             is_disk_failing: false,
+            lacks_disk: false,
             open: BTreeMap::new(),
             last: 0,
             acked: BTreeMap::new(),
@@ -119,6 +122,10 @@ impl Writes {
     #[cfg(any(test, feature = "runtime"))]
     pub(super) const fn set_disk_failing(&mut self, is_failing: bool) {
         self.is_disk_failing = is_failing;
+    }
+
+    pub(super) const fn set_lacks_disk(&mut self, lacks_disk: bool) {
+        self.lacks_disk = lacks_disk;
     }
 
     /// Returns an id for a write that another part tracks.
@@ -161,8 +168,8 @@ impl Writes {
             Write { waiter, payload, progressed, for_all, missing, acked, in_memory, quorum };
 
         if write.missing.is_empty() && write.has_required_acks(topology.view) {
-            let lacks_disks = write.lacks_disks(self.is_disk_failing, topology.view);
-            return Begun::Done(write.payload.answer(shared, lacks_disks));
+            let lacks_disks = write.lacks_disks(self.is_in_memory(), topology.view);
+            return Begun::Done(conclude(self.backend, &mut write, lacks_disks, shared));
         }
 
         self.last += 1;
@@ -262,19 +269,18 @@ impl Writes {
         shared: &SharedStore,
         env: &mut Env<A>,
     ) -> Checked {
+        let is_in_memory = self.is_in_memory();
         let Some(write) = self.open.get_mut(&id) else { return Checked::default() };
         let now = env.now.mono;
         let has_required_acks = write.has_required_acks(topology.view);
         let is_everywhere = has_required_acks && write.missing.is_empty();
-        let lacks_disks = write.lacks_disks(self.is_disk_failing, topology.view);
+        let lacks_disks = write.lacks_disks(is_in_memory, topology.view);
 
         let mut timeout = self.detection * 2;
         let mut resolution = None;
         if has_required_acks && write.has_waited_enough(lacks_disks, topology.view, now) {
-            let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
             write.quorum = None;
-            let answer = write.payload.answer(shared, lacks_disks);
-            resolution = Some(Resolution::Answer(waiter, answer));
+            resolution = Some(conclude(self.backend, write, lacks_disks, shared));
             // Keep tracking an accepted shared write, because slow links may still be delivering it.
             timeout =
                 if write.is_shared() { timeout.max(LEAVE_FLUSH_TIMEOUT) } else { Duration::ZERO };
@@ -324,6 +330,11 @@ impl Writes {
         self.is_disk_failing
     }
 
+    /// Returns whether this peer's copy of a write does not count as durable.
+    pub(super) const fn is_in_memory(&self) -> bool {
+        self.is_disk_failing || self.lacks_disk
+    }
+
     /// Returns the version of this peer's owned records that `peer` has acknowledged.
     pub(super) fn acked_version(&self, peer: PeerId) -> u64 {
         self.acked.get(&peer).copied().unwrap_or_default()
@@ -352,12 +363,7 @@ impl Writes {
             return Resolution::Answer(write.waiter, write.payload.answer(shared, lacks_disks));
         };
 
-        let mut records = match write.payload {
-            Payload::Shared { records, .. } => records,
-            Payload::Owned(_) => Vec::new(),
-        };
-        records.retain(|(key, record)| shared.get(key) == Some(record));
-
+        let records = write.payload.current_records(shared);
         let reason = if write.quorum.is_some() { "no quorum" } else { "no other member" };
         let reason = format!("{reason} acknowledged the write in time");
         let error = MembershipError::Ambiguous { backend: self.backend, reason };
@@ -372,6 +378,27 @@ impl Writes {
             self.open.iter().find(|(_, write)| write.is_shared()).map(|(id, _)| *id);
         let is_ready = |leave: &mut Leave| oldest_shared.is_none_or(|first| first > leave.after);
         self.leaves.extract_if(.., is_ready).collect()
+    }
+}
+
+/// Takes the result of a write that has its acknowledgements.
+///
+/// A spec that no disk has fails like a write that has timed out. It takes effect in memory, so its writer must learn of it.
+fn conclude(
+    backend: &'static str,
+    write: &mut Write,
+    lacks_disks: bool,
+    shared: &SharedStore,
+) -> Resolution {
+    match mem::replace(&mut write.waiter, Waiter::Nobody) {
+        Waiter::Call(call) if lacks_disks && write.payload.has_spec() => {
+            let reason =
+                "no working data directory has the write: free some space, or start a voter"
+                    .to_owned();
+            let error = MembershipError::Ambiguous { backend, reason };
+            Resolution::Ambiguous { call, error, records: write.payload.current_records(shared) }
+        }
+        waiter => Resolution::Answer(waiter, write.payload.answer(shared, lacks_disks)),
     }
 }
 

@@ -54,7 +54,10 @@ fn is_accepted(checked: &Checked) -> bool {
 
 #[test]
 fn lone_peer_needs_no_acknowledgement() {
-    assert!(matches!(Writer::new(&[]).put(None), Begun::Done(Answer::Put(_))));
+    assert!(matches!(
+        Writer::new(&[]).put(None),
+        Begun::Done(Resolution::Answer(_, Answer::Put(_)))
+    ));
 }
 
 #[test]
@@ -107,5 +110,8 @@ fn acknowledged_version_covers_earlier_and_unchanged_owned_records() {
     writer.begin(Payload::Owned(1), None);
     writer.begin(Payload::Owned(3), None);
     assert_eq!(writer.writes.ack_version(peer(2), 2), [1]);
-    assert!(matches!(writer.begin(Payload::Owned(2), None), Begun::Done(Answer::Done)));
+    assert!(matches!(
+        writer.begin(Payload::Owned(2), None),
+        Begun::Done(Resolution::Answer(_, Answer::Done))
+    ));
 }

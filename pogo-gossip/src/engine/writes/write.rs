@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, mem};
 
 use pogo_core::{
     membership::PutOutcome,
-    node::{Answer, is_commit},
+    node::{Answer, is_commit, is_spec_key},
     record::{Record, Stage},
     time::Timestamp,
 };
@@ -55,7 +55,7 @@ pub(super) struct Write {
     pub(super) missing: BTreeSet<PeerId>,
     /// Live peers that have acknowledged the write.
     pub(super) acked: BTreeSet<PeerId>,
-    /// Peers that have the write only in memory, because their disk is failing.
+    /// Peers that have the write only in memory, because they have no working disk.
     pub(super) in_memory: BTreeSet<PeerId>,
     pub(super) quorum: Option<Quorum>,
 }
@@ -88,19 +88,19 @@ impl Write {
         !(self.is_replicated(view) && has_quorum(self.quorum.as_ref(), &self.acked, view))
     }
 
-    /// Returns whether the write has a checkpoint or an alarm that too few working disks hold.
-    pub(super) fn lacks_disks(&self, is_disk_failing: bool, view: &View) -> bool {
-        if self.in_memory.is_empty() && !is_disk_failing {
+    /// Returns whether the write has a spec, a checkpoint or an alarm that too few working disks hold.
+    pub(super) fn lacks_disks(&self, is_in_memory: bool, view: &View) -> bool {
+        if self.in_memory.is_empty() && !is_in_memory {
             return false;
         }
 
         let mut disks = &self.acked - &self.in_memory;
-        disks.extend((!is_disk_failing).then_some(view.me()));
+        disks.extend((!is_in_memory).then_some(view.me()));
         disks.retain(|peer| !view.is_client(*peer));
 
         let is_quorum = |quorum: &Quorum| quorum.is_hosted_by(view, |peer| disks.contains(&peer));
         let is_durable = self.quorum.as_ref().map_or(!disks.is_empty(), is_quorum);
-        !is_durable && self.payload.has_commit()
+        !is_durable && (self.payload.has_commit() || self.payload.has_spec())
     }
 
     /// Returns whether the write would survive the writer's failure. A joining peer does not count,
@@ -134,6 +134,17 @@ impl Payload {
     fn has_commit(&self) -> bool {
         let matches = |(key, record): &(ScopedKey, Record)| is_commit(&key.key, record);
         matches!(self, Self::Shared { records, .. } if records.iter().any(matches))
+    }
+
+    pub(super) fn has_spec(&self) -> bool {
+        let matches = |(key, _): &(ScopedKey, Record)| is_spec_key(&key.key);
+        matches!(self, Self::Shared { records, .. } if records.iter().any(matches))
+    }
+
+    /// Returns the shared records that no other write has replaced.
+    pub(super) fn current_records(&self, shared: &SharedStore) -> Vec<(ScopedKey, Record)> {
+        let Self::Shared { records, .. } = self else { return Vec::new() };
+        records.iter().filter(|(key, record)| shared.get(key) == Some(record)).cloned().collect()
     }
 
     /// Builds the response. The outcomes are moved out, so only the first call returns them.

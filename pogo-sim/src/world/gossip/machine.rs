@@ -32,6 +32,7 @@ pub(in crate::world) trait Endpoint: Debug {
     fn open_disk(&mut self, _log: &[Change]) {}
     fn append_changes(&mut self, _log: &mut Vec<Change>) {}
     fn use_voter_list(&mut self, _size: NonZeroU32, _disk: DiskId) {}
+    fn accept_loss(&mut self) {}
 }
 
 impl Endpoint for Engine {
@@ -59,6 +60,9 @@ impl Endpoint for Engine {
     fn use_voter_list(&mut self, size: NonZeroU32, disk: DiskId) {
         self.use_voter_list(size, disk);
     }
+    fn accept_loss(&mut self) {
+        self.accept_loss();
+    }
 }
 
 /// A simulated machine that hosts one member's processes.
@@ -68,6 +72,8 @@ pub(super) struct Machine<E> {
     pub(super) addr: SocketAddr,
     /// Whether other members may use this machine as a seed node.
     pub(super) is_seed: bool,
+    /// Whether a process has ever started here.
+    pub(super) has_booted: bool,
     /// The machine's side of the current partition.
     pub(super) partition: Option<usize>,
     /// Whether the machine is powered off.
@@ -177,6 +183,7 @@ impl<E: Endpoint> Machine<E> {
             name: name.clone(),
             addr: SocketAddr::new(IpAddr::V4(ip), 7946),
             is_seed,
+            has_booted: false,
             partition: None,
             is_gone: false,
             reboots: 0,

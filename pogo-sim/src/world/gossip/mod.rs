@@ -208,6 +208,9 @@ impl<E: Endpoint> Net<E> {
             trust: Trust::default(),
         };
         let mut engine = E::new(config, self.timing.detection, seed, clock.read(now));
+        if self.options.accept_loss {
+            engine.accept_loss();
+        }
         if self.has_disks {
             engine.open_disk(&machine.disk);
         }
@@ -219,6 +222,7 @@ impl<E: Endpoint> Net<E> {
             );
         }
         machine.is_gone = false;
+        machine.has_booted = true;
         machine.running = Some(Running {
             start: process.start,
             engine,
@@ -232,13 +236,19 @@ impl<E: Endpoint> Net<E> {
     }
 
     /// Returns a machine's seed nodes: the first `self.seeds` machines, or all others if that is 0.
+    ///
+    /// Without the waiver, every machine that has booted is a seed too, as with a DNS name for the whole cluster.
     fn seeds_of(&self, index: MachineIndex) -> Vec<MachineIndex> {
-        let all = self.machines.iter().enumerate().filter(|(_, it)| it.is_seed).map(|(at, _)| at);
+        let all = self.machines.iter().enumerate().filter(|(_, machine)| machine.is_seed);
         if self.seeds == 0 {
-            all.filter(|other| *other != index).collect()
-        } else {
-            all.take(self.seeds).collect()
+            return all.map(|(at, _)| at).filter(|other| *other != index).collect();
         }
+
+        let is_published = |machine: &Machine<E>| machine.has_booted && !self.options.accept_loss;
+        let seeds = all
+            .enumerate()
+            .filter(|(rank, (_, machine))| *rank < self.seeds || is_published(machine));
+        seeds.map(|(_, (at, _))| at).collect()
     }
 
     pub(super) fn join(&mut self, now: Timestamp, joiner: Joiner, metadata: MemberMetadata) {
@@ -298,6 +308,15 @@ impl<E: Endpoint> Net<E> {
             machine.reboots += 1;
         }
         self.close_all(index, if silent { tcp::Ending::Silent } else { tcp::Ending::Killed });
+    }
+
+    /// Gives `watcher` the proof that `dead` has ended.
+    pub(super) fn prove_death(&mut self, now: Timestamp, watcher: &Process, dead: &Process) {
+        self.now = now;
+        let Some(index) = self.running_at(watcher) else { return };
+
+        let (id, _) = self.sampler.identity(dead);
+        self.handle(index, Input::ProvedDead(PeerId::from_random(id)));
     }
 
     /// Handles a process's normal exit and drops any remaining session.

@@ -21,7 +21,7 @@ impl Backend {
         matches!(self, Self::Etcd | Self::Redis | Self::Postgres)
     }
 
-    /// Returns the production URL of docs/backends/choosing.md, without `form=never` and the store's TLS and login.
+    /// Returns the production URL of docs/backends/choosing.md, without the store's TLS and login.
     pub(super) fn url(self, name: &str, settings: Settings, server: Ipv4Addr) -> String {
         let seeds = "10.0.0.1,10.0.0.2";
         let calls = settings.calls;

@@ -4,6 +4,7 @@ use super::machines::QuorumDeadline;
 use crate::{
     history::Replica,
     id::BootId,
+    mutant::is_mutated,
     node::{
         child::{ChildView, Local, MemberFacts, StopCause},
         register::Desired,
@@ -25,7 +26,10 @@ pub(in crate::node::child) struct Fenced {
 pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
     let child = &*view.child;
     // A write can outlast the release of the child, and would be repeated over the successor's state.
-    let may_write = |local: &Local| local.is_instance() || !local.state.writing().is_idle();
+    let may_write = |local: &Local| {
+        local.is_instance()
+            || (!local.state.writing().is_idle() && !is_mutated("released holder is not fenced"))
+    };
     let local = child.local().filter(|local| may_write(local) && local.attempt() > 0)?;
     let head = child.state_head()?;
     let life = child.life_of(local);

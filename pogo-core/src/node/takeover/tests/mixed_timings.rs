@@ -11,7 +11,7 @@ fn beside(timing: BackendTiming) -> Voter {
 }
 
 /// Returns voter 0 of five, whose child needs three. Voter 4 is lost, and only voter 3 still lists it.
-fn among_five() -> Voter {
+pub(super) fn among_five() -> Voter {
     let mut voter = Voter::joining(0, START);
     voter.child.size = THREE;
     voter.notify(Event::QuorumUsed(THREE));

@@ -4,6 +4,7 @@ mod exploration;
 mod guards;
 mod mixed_timings;
 mod model;
+mod proofs;
 mod waivers;
 
 use std::{collections::BTreeSet, sync::Arc};

@@ -31,6 +31,8 @@ const INITIAL_LOOKUP_DELAY: Duration = Duration::from_millis(500);
 pub(in crate::engine) struct Seeds {
     /// The number of configured seeds.
     count: usize,
+    /// Their names, for the log.
+    names: Vec<String>,
     former: FormerPeers,
     /// The last peer reached at each seed, which may be this peer.
     seen: BTreeMap<usize, PeerId>,
@@ -46,12 +48,35 @@ impl Seeds {
     pub(super) fn new(count: usize) -> Self {
         Self {
             count,
+            names: Vec::new(),
             former: FormerPeers::default(),
             seen: BTreeMap::new(),
             errors: BTreeMap::new(),
             tried: BTreeSet::new(),
             pause: Backoff::new(INITIAL_LOOKUP_DELAY, SEED_INTERVAL),
         }
+    }
+
+    #[cfg(feature = "runtime")]
+    pub(super) fn set_names(&mut self, names: Vec<String>) {
+        self.names = names;
+    }
+
+    /// Forgets which configured seeds have responded.
+    pub(super) fn forget_answers(&mut self) {
+        self.seen.retain(|seed, _| *seed >= self.count);
+    }
+
+    /// Lists the configured seeds that have not responded, each with its last error.
+    pub(in crate::engine) fn describe_unseen(&self) -> String {
+        let describe = |seed: usize| {
+            let name = self.names.get(seed).cloned().unwrap_or_else(|| format!("seed {seed}"));
+            let error = self.errors.get(&seed).map(ToString::to_string);
+            format!("{name} ({})", error.as_deref().unwrap_or("no answer"))
+        };
+
+        let unseen = self.configured().filter(|seed| !self.has_seen(*seed));
+        unseen.map(describe).collect::<Vec<_>>().join(", ")
     }
 
     /// Records that `peer` responded at `seed`.

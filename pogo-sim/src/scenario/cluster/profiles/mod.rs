@@ -1,6 +1,7 @@
 //! Small, dense plans that satisfy the preconditions of the promises.
 
 mod data_loss;
+mod founding;
 mod requests;
 
 use std::{num::NonZeroU32, time::Duration};
@@ -27,7 +28,7 @@ pub fn plan(profile: Profile, backend: BackendKind, seed: u64) -> Plan {
 
     let hosts = members(0, shape.nodes);
     let mut cluster = Cluster { builder, shape, hosts, ids: children(0, shape.children), twins: 0 };
-    cluster.found();
+    cluster.found(has_faults);
     let from = cluster.builder.now;
     cluster.add_requests(from, has_faults);
 
@@ -39,6 +40,7 @@ pub fn plan(profile: Profile, backend: BackendKind, seed: u64) -> Plan {
     }
     if has_faults {
         cluster.add_covered_faults();
+        cluster.add_new_machines(from);
     } else {
         cluster.deploy();
     }
@@ -103,7 +105,13 @@ fn draw_options(
         Exclusivity::Quorum { size } => Some(size),
         _ => None,
     };
+
+    // Only a timeout lets four members found a cluster with five seats.
+    let lacks_founders = quorum.is_some_and(|size| shape.nodes + 1 < 2 * size.get() as usize);
     Options {
+        accept_loss: lacks_founders,
+        proofs: builder.pick(&[0, 500, 1_000, 1_000]).unwrap_or_default(),
+        seeds: u32::try_from(shape.nodes).unwrap_or(u32::MAX),
         lost_replies: if is_in_memory { 0 } else { options.lost_replies },
         disks: shape.backend == BackendKind::Gossip,
         strength: Strength::Linearizable,
@@ -116,14 +124,6 @@ fn draw_options(
 }
 
 impl Cluster {
-    /// Starts all members, and waits until they have formed one cluster.
-    fn found(&mut self) {
-        self.builder.boot(&self.hosts, 500);
-        if self.shape.backend == BackendKind::Gossip {
-            self.builder.now += millis(self.builder.plan.options.join_within);
-        }
-    }
-
     /// Drains and restarts each member in turn.
     fn deploy(&mut self) {
         for member in self.hosts.clone() {
