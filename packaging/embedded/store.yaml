@@ -58,7 +58,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["postgres://tenants@postgres/tenants?sslmode=verify-full&sslrootcert=/run/pogo/ca.pem&password_file=/run/pogo/password&lossless=yes&calls=auto"]
+          args: ["postgres://tenants@postgres/tenants?sslmode=verify-full&sslrootcert=/run/pogo/ca.pem&password_file=/run/pogo/password&lossless=yes"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN

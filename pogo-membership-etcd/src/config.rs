@@ -94,7 +94,7 @@ impl EtcdConfig {
             tls_advice: TlsAdvice::default(),
             is_new_store: false,
             accepts_loss: false,
-            calls: None,
+            calls: Some(CallsConfig::default()),
             quota_bytes: DEFAULT_QUOTA_BYTES,
             compact_after: None,
         })
@@ -146,11 +146,11 @@ impl EtcdConfig {
         self
     }
 
-    /// Enables the listener for calls from other members. Without it, this member's children can
-    /// only be called locally.
+    /// Replaces the [default](CallsConfig::default) settings for calls between members. With `None`, as with `calls=no`, the
+    /// member opens no port, and its children can only be called locally.
     #[must_use]
-    pub fn calls(mut self, calls: CallsConfig) -> Self {
-        self.calls = Some(calls);
+    pub fn calls(mut self, calls: impl Into<Option<CallsConfig>>) -> Self {
+        self.calls = calls.into();
         self
     }
 

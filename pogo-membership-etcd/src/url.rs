@@ -34,10 +34,10 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `compact=10m` | Discards history of this age, on the whole server. Off by default |
 /// | `quota=2GiB` | The quota of servers before version 3.6, for the warning that the store is filling |
-/// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
-/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
+/// | `calls=HOST:PORT`, `calls=no` | Listen address for calls from other members, or no port. The default is `calls=auto` |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
-/// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
+/// | `expel=no` | Turns off fast failover: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 ///
@@ -129,9 +129,7 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
     if new == Some(true) {
         config = config.new_store();
     }
-    if let Some(calls) = calls.read(&scheme)? {
-        config = config.calls(calls);
-    }
+    config.calls = calls.read(&scheme)?;
 
     Ok(UrlSettings { config, cluster, name, naming })
 }

@@ -109,7 +109,7 @@ impl RedisConfig {
             accepts_loss: false,
             replicas: None,
             quota_bytes: None,
-            calls: None,
+            calls: Some(CallsConfig::default()),
         })
     }
 
@@ -195,11 +195,11 @@ impl RedisConfig {
         self
     }
 
-    /// Enables the listener for calls from other members. Without it, this member's children can
-    /// only be called locally.
+    /// Replaces the [default](CallsConfig::default) settings for calls between members. With `None`, as with `calls=no`, the
+    /// member opens no port, and its children can only be called locally.
     #[must_use]
-    pub fn calls(mut self, calls: CallsConfig) -> Self {
-        self.calls = Some(calls);
+    pub fn calls(mut self, calls: impl Into<Option<CallsConfig>>) -> Self {
+        self.calls = calls.into();
         self
     }
 

@@ -48,10 +48,10 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. See [`RedisConfig::replicas`] for the default |
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
-/// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
-/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
+/// | `calls=HOST:PORT`, `calls=no` | Listen address for calls from other members, or no port. The default is `calls=auto` |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
-/// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
+/// | `expel=no` | Turns off fast failover: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 ///
@@ -294,9 +294,7 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     if new == Some(true) {
         config = config.new_store();
     }
-    if let Some(calls) = calls.read(&scheme)? {
-        config = config.calls(calls);
-    }
+    config.calls = calls.read(&scheme)?;
 
     Ok(UrlSettings { config, cluster, name, naming })
 }

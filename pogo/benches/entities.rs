@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Three members run in this process, and the callers are spread over them. Each figure is the median of alternating
-//! trials. Add `calls=127.0.0.1:0` to an etcd or Redis URL.
+//! trials.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Three members run in this process. The default backends are `memory://` and gossip on loopback.
-//! Gossip and libp2p use free loopback ports. Add `calls=127.0.0.1:0` to an etcd or Redis URL.
+//! Gossip and libp2p use free loopback ports.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 

@@ -5,8 +5,7 @@
 //! ```
 //!
 //! Three members run in this process, and the writes are spread over them at a steady rate. The benchmark fails if the
-//! entity acknowledges less than 0.8 of its capacity, or if 1 % of the outcomes are unknown. Add `calls=127.0.0.1:0` to an
-//! etcd or Redis URL.
+//! entity acknowledges less than 0.8 of its capacity, or if 1 % of the outcomes are unknown.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 

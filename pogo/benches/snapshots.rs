@@ -4,8 +4,7 @@
 //! cargo bench -p pogo --features full --bench snapshots -- [BACKEND_URL...]
 //! ```
 //!
-//! Three members with 100,000 idle entities run in this process. Add `quorum=2` to a gossip or libp2p URL, and
-//! `calls=127.0.0.1:0` to an etcd or Redis URL.
+//! Three members with 100,000 idle entities run in this process. Add `quorum=2` to a gossip or libp2p URL.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 

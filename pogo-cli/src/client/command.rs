@@ -184,7 +184,7 @@ pub(crate) enum ClientCommand {
     /// are displayed escaped.
     ///
     /// An agent that drains or shuts down copies up to 8 MiB of its most recent output to another agent, for at most
-    /// 2 s. On a store, this needs `calls`. If the output was not copied, for example after a crash, it
+    /// 2 s. With `calls=no`, it copies nothing. If the output was not copied, for example after a crash, it
     /// remains only in that agent's log. `pogo logs` then names the member, provided that the agent you ask saw the
     /// child there.
     Logs {

@@ -26,8 +26,8 @@ use crate::text::{printable, printable_name};
 /// A sharded kind has a further line, with its shards and the use of `max_running_entities`. `~` marks an estimate.
 ///
 /// A member keeps its figures in memory until it exits. The command names a member whose figures are missing. That
-/// happens if it does not respond within 2 s or serves no HTTP API. On a store, members need `calls` in their
-/// URLs to reach each other.
+/// happens if it does not respond within 2 s or serves no HTTP API. On a store, members must also reach each
+/// other's ports for calls.
 #[derive(Debug, Args)]
 pub(crate) struct KindsArgs {
     /// Show only this kind, with its handlers and its busiest entities

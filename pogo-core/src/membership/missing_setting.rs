@@ -31,7 +31,7 @@ impl fmt::Display for MissingSetting {
                  failover can lose a commit, or accept that risk with `accept_lost_rows=yes`",
             ),
             Self::Calls => {
-                f.write_str("calls to other members need a listener: add `calls=auto` to each member's URL")
+                f.write_str("calls to other members need a listener: set `calls=auto` instead of `calls=no` in each member's URL")
             }
         }
     }

@@ -40,7 +40,7 @@ struct Firewall {
     /// How many seconds a blocked attempt takes.
     fails_after: AtomicU64,
     attempts: AtomicUsize,
-    /// Whether the members have no listener, as on a store without `calls`.
+    /// Whether the members have no listener, as on a store with `calls=no`.
     lacks_ports: bool,
     suspects: watch::Sender<BTreeSet<MemberId>>,
 }

@@ -132,7 +132,7 @@ async fn lines_of(
     serde_json::from_slice(&json).map_err(|error| ApiError::unreachable(name, error))
 }
 
-/// Fetches output from another member. Falls back to HTTP, which a store without `calls` needs.
+/// Fetches output from another member. Falls back to HTTP, which a store with `calls=no` needs.
 pub(crate) async fn fetch(
     api: &Interface,
     peer: &MemberView,

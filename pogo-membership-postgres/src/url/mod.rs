@@ -57,10 +57,10 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `connection_limit`, `load_balance_hosts`, `pgbouncer`, `pool_timeout`, `sslcompression`, `statement-cache-capacity`, `supa` | Ignored |
 /// | `passfile`, `require_auth`, `requirepeer`, `service`, `sslcrl`, `sslcrldir`, `sslpassword` | Refused unless empty |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
-/// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
-/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s; needs `calls` |
+/// | `calls=HOST:PORT`, `calls=no` | Listen address for calls from other members, or no port. The default is `calls=auto` |
+/// | `failover=F` | Replaces this member F after any failure, if that is below `ttl`. From 2s to 60s |
 /// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
-/// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
+/// | `expel=no` | Turns off fast failover: a killed member stays until its lease expires |
 /// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 #[derive(Debug)]

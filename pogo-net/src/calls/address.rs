@@ -143,7 +143,8 @@ pub(super) fn bind_advertised(
 async fn resolve_servers(servers: &[String]) -> Vec<SocketAddr> {
     let mut resolved = Vec::new();
     let looking = async {
-        for server in servers {
+        // A Unix socket has no route, and its path must not be sent to a DNS server.
+        for server in servers.iter().filter(|server| !server.contains(['/', '@'])) {
             resolved.extend(lookup_host(server).await.into_iter().flatten());
         }
     };
@@ -175,7 +176,7 @@ mod tests {
             ("10.0.0.5:5432", "10.0.0.5"),
             ("[fd00::9]:5432", "fd00::5"),
             ("127.0.0.1:6432", "198.51.100.5"),
-            ("/run/postgresql", "198.51.100.5"),
+            ("/run/postgresql:5432", "198.51.100.5"),
         ] {
             let ip = automatic(&machine, &[server.to_owned()]).await;
             assert_eq!(ip.to_string(), expected, "{server}");

@@ -53,7 +53,8 @@ impl Listener {
         advertised_ips: &[IpAddr],
     ) -> io::Result<Arc<Self>> {
         // Scopes that differ only in these settings share a port.
-        let config = &CallsConfig { expels: true, failover: None, ..config.clone() };
+        let config =
+            &CallsConfig { is_optional: false, expels: true, failover: None, ..config.clone() };
         let mut open = lock(OPEN.get_or_init(Mutex::default));
         open.retain(|it| it.listener.strong_count() > 0);
         let is_same = |it: &&Shared| {

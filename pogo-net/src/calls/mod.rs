@@ -88,10 +88,13 @@ pub const PORT: u16 = 7947;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct CallsConfig {
     bind: SocketAddr,
     /// Whether each join selects the IP address of `bind`.
     is_auto: bool,
+    /// Whether the member joins without a port if it cannot open one, because no setting has asked for calls.
+    is_optional: bool,
     keys: Option<KeyRing>,
     trusts_store: bool,
     expels: bool,
@@ -124,6 +127,14 @@ pub enum CallsConfigError {
         /// The invalid time.
         given: Duration,
     },
+}
+
+impl Default for CallsConfig {
+    /// Returns the settings of a store's URL without `calls`. They are those of [`auto`](Self::auto), except that a member
+    /// that cannot listen joins without calls.
+    fn default() -> Self {
+        Self { is_optional: true, ..Self::auto() }
+    }
 }
 
 impl CallsConfig {
@@ -167,6 +178,7 @@ impl CallsConfig {
         Self {
             bind,
             is_auto: false,
+            is_optional: false,
             keys,
             trusts_store: false,
             expels: true,
@@ -209,6 +221,7 @@ impl CallsConfig {
             return Err(CallsConfigError::Failover { given: within });
         }
         self.failover = Some(within);
+        self.is_optional = false;
         Ok(self)
     }
 
@@ -225,6 +238,7 @@ impl CallsConfig {
     pub fn advertise(mut self, address: &str) -> Result<Self, CallsConfigError> {
         let otherwise = |_fault| CallsConfigError::Advertise { address: address.to_owned() };
         self.advertise = Some(address.parse().map_err(otherwise)?);
+        self.is_optional = false;
         Ok(self)
     }
 }
@@ -273,8 +287,8 @@ impl Calls {
     /// error that names the missing settings. `ttl` is the store's lease period.
     ///
     /// # Errors
-    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config` has
-    /// [`failover`](CallsConfig::failover) but does not [expel](CallsConfig::expel).
+    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound and `config` is not the
+    /// [default](CallsConfig::default), or if it has [`failover`](CallsConfig::failover) but does not [expel](CallsConfig::expel).
     ///
     /// # Cancel safety
     /// A port that is already bound stays open for the next attempt.
@@ -301,13 +315,14 @@ impl Calls {
             published_key::append(&mut join.metadata, &key);
         }
 
-        let on_ring = config.filter(|config| config.expels);
+        let on_ring = config.filter(|config| config.expels && endpoint.listener.is_some());
         let ring = on_ring.map(|config| HoldSettings::new(join, config.effective_failover(ttl)));
         view::advertise(&mut join.metadata, ring.is_some());
         Ok(CallEndpoint { ring, ..endpoint })
     }
 
-    /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover.
+    /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover. The [default](CallsConfig::default)
+    /// settings need a published key, so they open no port.
     ///
     /// # Errors
     /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config`
@@ -321,6 +336,7 @@ impl Calls {
         cluster: &ClusterName,
         servers: &[String],
     ) -> Result<CallEndpoint, MembershipError> {
+        let config = config.filter(|config| !config.is_optional);
         if config.is_some_and(|it| it.trusts_store) {
             let reason =
                 "this backend cannot publish keys: set `calls_key`, and omit `calls_trust`"
@@ -346,20 +362,31 @@ impl Calls {
         view: SharedView,
     ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
-        let Some(mut config) = config.cloned() else {
-            return Ok(CallEndpoint { backend, listener: None, roster, view, ring: None });
-        };
+        let without_port = CallEndpoint { backend, listener: None, roster, view, ring: None };
+        let Some(mut config) = config.cloned() else { return Ok(without_port) };
 
         if config.is_auto {
             config.bind.set_ip(address::automatic(&THIS, servers).await);
         }
-        let listener = self.listener(&config, cluster).await.map_err(|error| {
-            let reason = describe_bind_error(config.bind, &error);
-            MembershipError::Misconfigured { backend, reason }
-        })?;
 
-        let listener = Some((listener, config.advertise, servers.to_vec()));
-        Ok(CallEndpoint { backend, listener, roster, view, ring: None })
+        match self.listener(&config, cluster).await {
+            Ok(listener) => {
+                let listener = Some((listener, config.advertise, servers.to_vec()));
+                Ok(CallEndpoint { listener, ..without_port })
+            }
+            // The member may have no network at all, and reach its store through a Unix socket.
+            Err(error) if config.is_optional => {
+                tracing::info!(
+                    target: LOG, address = %config.bind, %error,
+                    "cannot listen for calls from other members, so this member joins without a port"
+                );
+                Ok(without_port)
+            }
+            Err(error) => {
+                let reason = describe_bind_error(config.bind, &error);
+                Err(MembershipError::Misconfigured { backend, reason })
+            }
+        }
     }
 
     /// Returns the cluster's listener. Replaces it if the automatic address has changed, for example

@@ -171,10 +171,9 @@ impl Presence for CallPresence {
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
         let backend = self.backend;
         let Some(listener) = &self.listener else {
-            let reason =
-                "calls between members need a listener on this backend: set `calls=auto`, or \
+            let reason = "this member has no port for calls: remove `calls=no`, or set \
                           `calls=HOST:PORT` and `calls_key=FILE`, in each member's URL"
-                    .to_owned();
+                .to_owned();
             return ready(Err(MembershipError::Misconfigured { backend, reason })).boxed();
         };
         let store = Arc::downgrade(&self.store);

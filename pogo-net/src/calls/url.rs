@@ -34,7 +34,7 @@ impl CallsUrl {
         }
     }
 
-    /// Validates the parameters and reads the key file. Returns `None` if calls are not configured.
+    /// Validates the parameters and reads the key file. Returns `None` for `calls=no`. A URL without `calls` has `calls=auto`.
     ///
     /// # Errors
     /// Returns [`BackendError::Setting`] if a parameter is invalid or the key cannot be read.
@@ -47,32 +47,34 @@ impl CallsUrl {
         let failover = self.failover?;
         self.handshake?;
 
-        let Some(calls) = self.calls else {
-            let dependent = key.or(advertise).map(|it| it.name);
-            let dependent = dependent.or_else(|| (expels == Some(true)).then_some("expel"));
-            let dependent = dependent.or_else(|| failover.map(|_| "failover"));
-            return match dependent.or_else(|| trusts_store.then_some("calls_trust")) {
-                None => Ok(None),
-                Some(it) => Err(setting(&format!(
-                    "`{it}` needs `calls`: `auto`, or the address to listen on, as in `calls=0.0.0.0:{PORT}`"
-                ))),
-            };
-        };
+        let needs_port = (key.as_ref().or(advertise.as_ref()).map(|parameter| parameter.name))
+            .or_else(|| (expels == Some(true)).then_some("expel"))
+            .or_else(|| failover.map(|_| "failover"))
+            .or_else(|| trusts_store.then_some("calls_trust"));
+        let is_optional = self.calls.is_none() && needs_port.is_none();
+
+        let calls = self.calls.as_deref().unwrap_or("auto");
+        if calls.eq_ignore_ascii_case("no") {
+            let conflict =
+                |name| format!("`{name}` needs a port for calls: remove it, or remove `calls=no`");
+            return needs_port.map_or(Ok(None), |name| Err(setting(&conflict(name))));
+        }
 
         if failover.is_some() && expels == Some(false) {
             return Err(setting(&FAILOVER_NEEDS_EXPULSION));
         }
-        if let Some(fault) = BackendUrl::port_fault(&calls) {
+        if let Some(fault) = BackendUrl::port_fault(calls) {
             return Err(setting(&format!("`calls`: {fault}")));
         }
         let advertise = advertise.map(advertised).transpose().map_err(|reason| setting(&reason))?;
 
         let is_auto = calls.eq_ignore_ascii_case("auto");
-        let bind = if is_auto { Some(CallsConfig::auto().bind) } else { bind(&calls) };
+        let bind = if is_auto { Some(CallsConfig::auto().bind) } else { bind(calls) };
         let bind = bind.ok_or_else(|| {
             setting(&format!(
                 "`calls` is {calls:?}, and must be an address of this machine to listen on, as in \
-                 `calls=10.0.0.5:{PORT}`, or `calls=0.0.0.0:{PORT}` for all of them; `calls=auto` selects one"
+                 `calls=10.0.0.5:{PORT}`, or `calls=0.0.0.0:{PORT}` for all of them; `calls=auto` selects one, \
+                 and `calls=no` opens no port"
             ))
         })?;
 
@@ -86,7 +88,7 @@ impl CallsUrl {
         };
 
         let config = config.expel(expels.unwrap_or(true));
-        Ok(Some(CallsConfig { is_auto, failover, advertise, ..config }))
+        Ok(Some(CallsConfig { is_auto, is_optional, failover, advertise, ..config }))
     }
 }
 
@@ -123,8 +125,27 @@ mod tests {
     }
 
     #[test]
+    fn default_is_auto_and_admits_only_keys_from_the_store() {
+        let default = read("").unwrap().unwrap();
+        assert_eq!(default, CallsConfig::default());
+        assert!(default.is_auto && default.trusts_store && default.keys.is_none());
+
+        assert_eq!(read("expel=no"), Ok(Some(default.expel(false))));
+        assert_eq!(read("calls=no"), Ok(None));
+        assert_eq!(read("calls=NO&expel=no"), Ok(None));
+    }
+
+    #[test]
+    fn parameter_that_needs_a_port_makes_it_mandatory() {
+        for query in ["failover=2s", "expel=yes", "advertise=shop-1", "calls_trust=store"] {
+            let config = read(query).unwrap().unwrap();
+            assert!(!config.is_optional, "{query}");
+            assert_eq!(read(&format!("calls=auto&{query}")), Ok(Some(config)));
+        }
+    }
+
+    #[test]
     fn call_parameters_are_parsed() {
-        assert_eq!(read(""), Ok(None));
         let file = tempfile::NamedTempFile::new().unwrap();
         let key = Key::generate().unwrap();
         std::fs::write(&file, key.to_text()).unwrap();
@@ -177,18 +198,18 @@ mod tests {
         for (query, said) in [
             ("calls=0.0.0.0", "set `calls_key` to a file"),
             ("calls=0.0.0.0", "or set `calls_trust=store`"),
-            ("calls_trust=store", "`calls_trust` needs `calls`"),
+            ("calls=no&calls_trust=store", "`calls_trust` needs a port"),
             ("calls=auto&calls_trust=yes", "expected one of: store"),
             ("calls=automatic", "`calls=auto` selects one"),
-            ("expel=yes", "`expel` needs `calls`"),
-            ("failover=2s", "`failover` needs `calls`"),
+            ("calls=no&expel=yes", "`expel` needs a port"),
+            ("calls=no&failover=2s", "remove `calls=no`"),
             ("calls=auto&failover=2s&expel=no", "set `expel=yes`, or remove `failover`"),
             ("calls=auto&failover=1s", "must be between 2s and 60s"),
-            ("psk=x", "`psk` needs `calls`"),
+            ("calls=no&psk=x", "`psk` needs a port"),
             ("calls=auto&psk=x&calls_key=y", "`psk` and `calls_key` are the same setting"),
             ("calls=auto&advertise=a b", "`advertise` is \"a b\""),
-            ("calls_key=x", "`calls_key` needs `calls`"),
-            ("calls_advertise=x", "`calls_advertise` needs `calls`"),
+            ("calls=no&calls_key=x", "`calls_key` needs a port"),
+            ("calls=no&calls_advertise=x", "`calls_advertise` needs a port"),
             ("calls_legacy_handshake=maybe", "expected one of: yes, no"),
             ("calls=", "`calls=10.0.0.5:7947`"),
             ("calls=shop-1", "must be an address of this machine"),

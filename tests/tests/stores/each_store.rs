@@ -103,8 +103,13 @@ impl Store {
         }
     }
 
-    /// Returns the URL of a new cluster that allows strict children, with further parameters.
+    /// Returns the URL of a new cluster that allows strict children, with further parameters. See [`only_store`] for its calls.
     pub(crate) fn url(self, endpoints: &[String], cluster: &str, query: &str) -> String {
+        only_store(&self.url_with_calls(endpoints, cluster, query))
+    }
+
+    /// Like [`url`](Self::url), but keeps the default for calls.
+    pub(crate) fn url_with_calls(self, endpoints: &[String], cluster: &str, query: &str) -> String {
         let hosts = endpoints.join(",");
         let url = match self {
             Self::Etcd => format!("etcd://{hosts}/{cluster}?new=yes"),
@@ -133,6 +138,12 @@ impl Store {
     pub(crate) fn builder(self, endpoints: &[String], cluster: &str, name: &str) -> Builder {
         Supervisor::builder(SCOPE).cluster(cluster).name(name).membership(self.backend(endpoints))
     }
+}
+
+/// Adds `calls=no` to a URL with parameters, unless it has `calls`. Its members then depend only on the store, and only a lease
+/// ends the session of one that has failed.
+pub(crate) fn only_store(url: &str) -> String {
+    if url.contains("calls=") { url.to_owned() } else { url.replacen('?', "?calls=no&", 1) }
 }
 
 /// Returns the URL parameter that selects [`TTL`].

@@ -22,7 +22,7 @@ async fn redis_log_loses_its_entries_after_two_intervals() {
     const META: &str = "{pogo:erase}:v1:test:meta";
     const LOG: &str = "{pogo:erase}:v1:test:log";
     let server = RedisServer::start().await;
-    let url = format!("redis://{}?ttl=3s", server.endpoint());
+    let url = format!("redis://{}?ttl=3s&calls=no", server.endpoint());
     let (config, _) = RedisConfig::from_url(&url).expect("valid URL");
     let join = async |name| {
         Member::join(&Arc::new(RedisMembership::new(config.clone())), "erase", name).await

@@ -28,6 +28,8 @@ mod conformance_harness;
 #[cfg(test)]
 mod declared;
 #[cfg(test)]
+mod default_calls;
+#[cfg(test)]
 mod diagnostics;
 #[cfg(test)]
 mod documented_urls;

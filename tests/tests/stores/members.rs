@@ -35,7 +35,7 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 /// Returns the default test configuration for etcd at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> EtcdConfig {
     let config = EtcdConfig::new(endpoints).expect("valid endpoints");
-    config.ttl(TTL).expect("valid TTL").new_store()
+    config.ttl(TTL).expect("valid TTL").new_store().calls(None)
 }
 
 /// Creates an independent etcd backend, as a separate process would.

@@ -18,8 +18,8 @@ use crate::text::{backend, duration, parsed};
 ///
 /// - start: time until all children run, until every agent lists them, and to list them.
 /// - failover: kills one agent with SIGKILL. `detected` is the time to the first restart,
-///   `all_running` to the last, and `restarting` the time in between. With a store, detection
-///   waits for the lease to expire, unless the URL has `calls`.
+///   `all_running` to the last, and `restarting` the time in between. With a store and
+///   `calls=no`, detection waits for the lease to expire.
 /// - join: adds one agent. Compares the number of moved children with the minimum possible.
 /// - idle: CPU, memory and traffic in steady state. With gossip, the agents count traffic. etcd and
 ///   Redis count the traffic of all their clients, so use a dedicated server. PostgreSQL counts none.
@@ -29,8 +29,7 @@ use crate::text::{backend, duration, parsed};
 ///   and any overlaps that the pause did not cause.
 /// - rolling: restarts every agent in turn, gracefully, while calling its children. These are
 ///   stateful counters. Reports `state_lost`, `calls_failed` and `moves_per_child`. With --max-load,
-///   a trial waits 30 s more, until the last agent is filled. With a store, add
-///   `calls=127.0.0.1:0` to the URL.
+///   a trial waits 30 s more, until the last agent is filled.
 /// - entities: uses two clusters in turn. The first has hand-written on-demand children with state.
 ///   It measures wakes by 50 callers, checkpoints of 100 B by 50 writers beside the store's own write
 ///   rate, and the bytes that a 10 kB checkpoint moves. It then measures the join and the memory of an

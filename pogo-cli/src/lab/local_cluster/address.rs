@@ -199,7 +199,7 @@ impl Ports {
     }
 }
 
-/// Adds a listener for calls to a store's URL, unless it has one.
+/// Keeps the calls of a local cluster on loopback, unless the store's URL has `calls`.
 pub(crate) fn with_calls(url: &str) -> String {
     let is_store =
         ["etcd", "postgres", "redis", "valkey"].iter().any(|scheme| url.starts_with(scheme));

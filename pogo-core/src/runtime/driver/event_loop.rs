@@ -343,7 +343,7 @@ impl Driver {
             self.lacks_listener = false;
             tracing::warn!(
                 target: LOG,
-                "calls to children on other members will fail; on a store, set `calls=auto` in each member's URL"
+                "calls to children on other members will fail; on a store, set `calls=auto` instead of `calls=no` in each member's URL"
             );
         }
     }

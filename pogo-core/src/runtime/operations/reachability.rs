@@ -37,7 +37,7 @@ const FAILED_CALLS: &str = "calls from ";
 const EXITED: &str = "its process has probably exited, because it has closed its connections and refuses new ones; \
                       its children move once its lease expires, or sooner if it has `failover`";
 const NO_PORT: &str = "it has entities or callable children, but no port for calls between members; on a store, \
-                       add `calls=auto` to each member's URL";
+                       set `calls=auto` instead of `calls=no` in each member's URL";
 
 /// What the current session provides for calls.
 #[derive(Debug, Clone)]

@@ -194,6 +194,30 @@ async fn member_with_failover_finds_a_guardian_on_the_call_port() {
 }
 
 #[tokio::test]
+async fn only_the_default_settings_join_without_a_port_that_cannot_be_opened() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let unusable =
+        |config| CallsConfig { bind: taken.local_addr().unwrap(), is_auto: false, ..config };
+
+    let store = MemoryBackend::isolated();
+    let member = Member::join(&store, 1, Some(unusable(CallsConfig::default()))).await;
+    assert!(member.presence.incoming_streams().is_none());
+    assert_eq!(member.registration.metadata.version, "1.2 expel:no");
+
+    let calls = Calls::new("store");
+    let explicit = unusable(CallsConfig::auto());
+    let error = calls.prepare(Some(&explicit), &mut join_request(2), &[], TTL).await.unwrap_err();
+    assert!(error.to_string().contains("is in use"), "{error}");
+}
+
+#[tokio::test]
+async fn default_settings_open_no_port_on_a_backend_that_cannot_publish_keys() {
+    let calls = Calls::new("store");
+    let endpoint = calls.open(Some(&CallsConfig::default()), &cluster(), &[]).await.unwrap();
+    assert!(endpoint.listener.is_none());
+}
+
+#[tokio::test]
 async fn join_with_failover_needs_expulsion() {
     let config = config(None).failover(Duration::from_secs(2)).unwrap().expel(false);
     let calls = Calls::new("store");

@@ -23,7 +23,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The bounds of the delay between two dials.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// The number of retries before a warning. A member that has just left needs none.
+/// The number of retries before a failure is logged. A member that has just left needs no message.
 const SILENT_RETRIES: u32 = 5;
 
 /// Keeps an inbound stream open while its watcher is alive.
@@ -55,7 +55,7 @@ pub(super) async fn until_suspected<S: Duplex, F: Future<Output = io::Result<S>>
             Err(error) if has_closed && suggests_exit(&error) => return,
             Err(error) => {
                 if backoff.tries() == SILENT_RETRIES {
-                    warn_unreachable(target, &error);
+                    log_unreachable(target, &error);
                 }
 
                 has_closed = false;
@@ -90,8 +90,9 @@ fn suggests_exit(error: &io::Error) -> bool {
     )
 }
 
-fn warn_unreachable(Target { id, address }: &Target, error: &io::Error) {
-    tracing::warn!(
+/// This is not a warning, because a cluster that makes no calls need not open its ports.
+fn log_unreachable(Target { id, address }: &Target, error: &io::Error) {
+    tracing::info!(
         target: LOG, member = %id, ?address, %error,
         "cannot watch a member, so its failover waits for its lease; if it is running, check that its call port is reachable"
     );

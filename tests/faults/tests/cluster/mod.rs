@@ -50,7 +50,7 @@ pub(crate) struct Settings {
     pub(crate) role: Role,
     /// Applies only to gossip and libp2p.
     pub(crate) quorum: Option<u32>,
-    /// The URL's parameters for calls. They apply only to stores.
+    /// The URL's parameters for calls. They apply only to stores. 0.8.0 opens no port without them.
     pub(crate) calls: &'static str,
     /// Further parameters of the URL.
     pub(crate) parameters: &'static str,

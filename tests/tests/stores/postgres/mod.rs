@@ -19,6 +19,7 @@ mod sharded_bench;
 mod shared_pool;
 mod story;
 mod tables;
+mod unix_socket;
 mod urls;
 mod visibility;
 
@@ -31,14 +32,17 @@ use pogo_core::{
 use pogo_membership_postgres::{PostgresConfig, PostgresMembership};
 
 pub(crate) use self::server::PostgresServer;
-use crate::members::{Member, TTL};
+use crate::{
+    each_store::only_store,
+    members::{Member, TTL},
+};
 
 const MANUAL: &str = include_str!("../../../../docs/backends/postgres.md");
 const CLUSTER: &str = "pogo";
 
 /// Returns the URL of a new store at `hosts`, with further parameters.
 fn url(hosts: &str, query: &str) -> String {
-    format!("postgres://shop@{hosts}/shop?new=yes&lossless=yes&{query}")
+    only_store(&format!("postgres://shop@{hosts}/shop?new=yes&lossless=yes&{query}"))
 }
 
 /// Creates an independent backend, as a separate process would.

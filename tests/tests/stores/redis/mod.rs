@@ -306,7 +306,7 @@ impl RedisServer {
 /// Returns the default test configuration for Redis at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> RedisConfig {
     let config = RedisConfig::new(endpoints, Servers::Plain).expect("valid addresses");
-    config.ttl(TTL).expect("valid TTL").new_store()
+    config.ttl(TTL).expect("valid TTL").new_store().calls(None)
 }
 
 /// Creates an independent Redis backend, as a separate process would.

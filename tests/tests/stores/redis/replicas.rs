@@ -18,7 +18,7 @@ const TOO_FEW: &str = "0 of `replicas=1`";
 const LONG_TTL: &str = "60s";
 
 async fn join(endpoint: &str, ttl: &str) -> Member {
-    let url = format!("redis://{endpoint}?new=yes&replicas=1&ttl={ttl}");
+    let url = format!("redis://{endpoint}?new=yes&replicas=1&ttl={ttl}&calls=no");
     let backend = RedisMembership::new(RedisConfig::from_url(&url).unwrap().0);
     let member = Member::join(&Arc::new(backend), "replicas", "ash").await;
     member.writes("first", "value").await;

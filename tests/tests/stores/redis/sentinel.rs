@@ -55,7 +55,7 @@ impl Sentinel {
         let servers = Servers::Sentinels { master: MASTER.to_owned() };
         let config = RedisConfig::new([self.endpoint()], servers);
         let config = config.expect("valid address").ttl(TTL).expect("valid TTL");
-        Arc::new(RedisMembership::new(config.new_store()))
+        Arc::new(RedisMembership::new(config.new_store().calls(None)))
     }
 
     /// Waits until Sentinel discovers the replica. It polls the primary every ten seconds.

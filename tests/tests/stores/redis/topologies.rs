@@ -71,7 +71,7 @@ async fn members_recover_from_outages_of_a_cluster_node() {
     server.serves_cluster().await;
     let members = three(&server, "cluster", |endpoints| {
         let nodes = RedisConfig::new(endpoints, Servers::Cluster).expect("valid addresses");
-        nodes.ttl(TTL).expect("valid TTL").new_store()
+        nodes.ttl(TTL).expect("valid TTL").new_store().calls(None)
     });
     let members = members.await;
     fails_in_three_ways(&server, members).await;

@@ -262,7 +262,7 @@ async fn restore_refuses_a_row_beyond_the_limit_of_a_checkpoint() {
 #[tokio::test]
 async fn one_error_has_all_that_sharded_entities_lack() {
     let server = PostgresServer::start().await;
-    let url = format!("postgres://shop@{}/shop?new=yes", server.endpoint());
+    let url = format!("postgres://shop@{}/shop?new=yes&calls=no", server.endpoint());
     let builder = Supervisor::builder("bank").backend(url);
 
     let builder = builder.kind(<Card as pogo::entity::Entity>::kind(()));
