@@ -411,6 +411,7 @@ pub(super) async fn show(
     status.notices.extend(internal::inspect(supervisor, |node| node.fork_notice()).await?);
     status.notices.extend(internal::inspect(supervisor, |node| node.collection_notice()).await?);
     status.notices.extend(internal::inspect(supervisor, internal::failover_notices).await?);
+    status.notices.extend(internal::inspect(supervisor, internal::proof_notices).await?);
     status.notices.extend(internal::inspect(supervisor, internal::job_notices).await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));

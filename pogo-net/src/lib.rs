@@ -11,8 +11,10 @@ pub mod calls;
 pub mod local_address;
 pub mod local_user;
 pub mod parameter;
+pub mod proof;
 mod silence;
 pub mod stream;
+mod sys;
 mod throttle;
 #[cfg(feature = "tls")]
 pub mod tls;

@@ -100,26 +100,11 @@ impl Activity {
     }
 
     #[cfg(target_os = "linux")]
-    #[expect(unsafe_code, reason = "neither socket2 nor rustix can read `TCP_INFO`")]
     fn of(tcp: &TcpStream) -> Option<Self> {
-        use std::os::fd::AsRawFd;
-
-        // SAFETY: the structure contains only integers, for which zero is valid.
-        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
-        let mut length = libc::socklen_t::try_from(size_of_val(&info)).ok()?;
-        // SAFETY: `tcp` keeps the descriptor open, and the kernel writes at most `length` bytes to `info`.
-        let result = unsafe {
-            libc::getsockopt(
-                tcp.as_raw_fd(),
-                libc::IPPROTO_TCP,
-                libc::TCP_INFO,
-                (&raw mut info).cast(),
-                &raw mut length,
-            )
-        };
+        let info = crate::sys::tcp_info(tcp).ok()?;
 
         let since_received = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
-        (result == 0).then_some(Self {
+        Some(Self {
             since_received: Duration::from_millis(since_received.into()),
             since_sent: Duration::from_millis(info.tcpi_last_data_sent.into()),
             retransmissions: info.tcpi_retransmits,

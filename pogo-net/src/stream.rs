@@ -250,6 +250,9 @@ pub async fn dial_handshake(
 
 const _: () = assert!(size_of::<Nonce>() == 24, "salts must have the length of a nonce");
 
+/// A stream without a runtime. Call the closure on the runtime that will use the stream.
+pub(crate) type Detached = Box<dyn FnOnce() -> io::Result<SecureStream> + Send>;
+
 /// A byte stream that is transmitted as encrypted frames.
 ///
 /// A pending read fails with [`io::ErrorKind::TimedOut`] once the peer's machine has acknowledged nothing for 6 s. The
@@ -288,6 +291,12 @@ impl SecureStream {
     /// # Errors
     /// Fails if the socket cannot be deregistered.
     pub fn pass(self) -> io::Result<Incoming> {
+        let detached = self.detach()?;
+        Ok(Box::new(move || Ok(Box::new(detached()?) as Stream)))
+    }
+
+    /// Like [`pass`](Self::pass), but keeps the type of the stream.
+    pub(crate) fn detach(self) -> io::Result<Detached> {
         let Self {
             authenticated: Authenticated { tcp, sealer, opener },
             read_buffer,
@@ -301,9 +310,17 @@ impl SecureStream {
             let authenticated = Authenticated { tcp: TcpStream::from_std(tcp)?, sealer, opener };
             // The socket keeps its options, but the timer must belong to the new runtime.
             let silence = SilenceDetector::default();
-            Ok(Box::new(Self { authenticated, read_buffer, received, opened, out, silence })
-                as Stream)
+            Ok(Self { authenticated, read_buffer, received, opened, out, silence })
         }))
+    }
+
+    pub(crate) const fn tcp(&self) -> &TcpStream {
+        &self.authenticated.tcp
+    }
+
+    /// Ends the encryption, and discards any buffered data.
+    pub(crate) fn into_tcp(self) -> TcpStream {
+        self.authenticated.tcp
     }
 
     fn write_out(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {

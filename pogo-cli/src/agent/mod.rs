@@ -214,6 +214,8 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
 
     let backend = data_directory::with_default(&settings.backend, settings.name.as_deref());
     let builder = builder(&args, &settings, programs, spans, board);
+    // A program can outlive the agent, so the agent's death must not free the program's claim.
+    pogo_net::proof::withhold();
     let builder = builder.backend(expulsion::backend_url(&backend));
     let builder = if args.wallets { builder.kind(Wallet::kind()) } else { builder };
     #[cfg(feature = "postgres")]

@@ -8,8 +8,8 @@ use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::{
     id::{BootId, MemberId},
     membership::{
-        ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, OwnedUpdate,
-        Presence, Storage, Stream, Suspects, holds::Holds,
+        ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, MissingProof,
+        OwnedUpdate, Presence, Storage, Stream, Suspects, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -124,6 +124,10 @@ impl Presence for Part {
 
     fn suspects(&self) -> Option<Suspects> {
         self.presence.suspects()
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        self.presence.missing_proof()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

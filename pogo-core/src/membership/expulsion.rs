@@ -13,6 +13,11 @@ pub type ChallengeRecords =
 #[doc(hidden)]
 pub type Suspects = tokio::sync::watch::Receiver<std::collections::BTreeSet<crate::id::MemberId>>;
 
+/// The reason why no peer could prove the death of this member's process, if there is one.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub type MissingProof = tokio::sync::watch::Receiver<Option<&'static str>>;
+
 /// The outcome of [`Presence::expel`](super::Presence::expel).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -47,7 +47,7 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    expulsion::{ChallengeRecords, Suspects},
+    expulsion::{ChallengeRecords, MissingProof, Suspects},
     streams::{Duplex, Incoming, Stream, Switchboard, ask_for},
 };
 use crate::{
@@ -322,6 +322,14 @@ pub trait Presence: Debug + Send + Sync + 'static {
     /// A backend outside this workspace keeps the default. A wrapper forwards the call.
     #[cfg(feature = "runtime")]
     fn suspects(&self) -> Option<Suspects> {
+        None
+    }
+
+    /// Returns why no peer could prove this member's death, if the backend has such proofs. Only the status uses the reason.
+    ///
+    /// A backend outside this workspace keeps the default. A wrapper forwards the call.
+    #[cfg(feature = "runtime")]
+    fn missing_proof(&self) -> Option<MissingProof> {
         None
     }
 

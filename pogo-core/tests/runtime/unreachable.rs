@@ -17,8 +17,8 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         Capabilities, ChallengeRecords, ExpelOutcome, Incoming, Join, MemberStatus, Membership,
-        MembershipError, MissingSetting, OwnedUpdate, Presence, Session, Storage, Stream, Suspects,
-        holds::Holds,
+        MembershipError, MissingProof, MissingSetting, OwnedUpdate, Presence, Session, Storage,
+        Stream, Suspects, holds::Holds,
     },
     memory::MemoryBackend,
     record::Key,
@@ -43,6 +43,7 @@ struct Firewall {
     /// Whether the members have no listener, as on a store with `calls=no`.
     lacks_ports: bool,
     suspects: watch::Sender<BTreeSet<MemberId>>,
+    missing_proof: watch::Sender<Option<&'static str>>,
 }
 
 /// A backend or a session whose streams pass the firewall.
@@ -140,6 +141,10 @@ impl Presence for Filtered<Arc<dyn Presence>> {
 
     fn suspects(&self) -> Option<Suspects> {
         Some(self.1.suspects.subscribe())
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        Some(self.1.missing_proof.subscribe())
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {
@@ -381,6 +386,25 @@ async fn observed_exit_is_reported_at_once_and_instead_of_failed_calls() {
     advance(1).await;
     let [problem] = problems(&pair.a).await.try_into().unwrap();
     assert!(problem.starts_with("b: calls from a fail"), "{problem}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_proof_is_one_notice_for_all_members_and_no_problem() {
+    let pair = Pair::start(0).await;
+    let notices = async || internal::inspect(&pair.a, internal::proof_notices).await.unwrap();
+
+    for reason in ["one reason", "another reason"] {
+        pair.firewall.missing_proof.send_replace(Some(reason));
+        advance(1).await;
+
+        let [notice] = notices().await.try_into().unwrap();
+        assert!(notice.contains("a kill of a, b,") && notice.ends_with(reason), "{notice}");
+        assert!(problems(&pair.a).await.is_empty());
+    }
+
+    pair.firewall.missing_proof.send_replace(None);
+    advance(1).await;
+    assert!(notices().await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

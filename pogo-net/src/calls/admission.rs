@@ -1,10 +1,11 @@
 //! The request for a member, which follows the handshake of a call connection.
 //!
 //! ```text
-//! call request    2   callee's boot id   caller's boot id
-//! watch request   3   callee's boot id   caller's boot id
-//! hold request    4   callee's boot id   caller's boot id
-//! response            one byte
+//! call request       2   callee's boot id   caller's boot id
+//! watch request      3   callee's boot id   caller's boot id
+//! hold request       4   callee's boot id   caller's boot id
+//! lifeline request   5   callee's boot id   caller's boot id
+//! response               one byte
 //! ```
 //!
 //! A key does not show that two processes use the same store, because a copy of a database lists
@@ -29,13 +30,18 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{LOG, credentials::Credentials, revocable::Grant, roster::Roster, watch};
-use crate::{stream::SecureStream, throttle::Throttle, wire::noise::key_pair::PublicKey};
+use crate::{
+    stream::{Detached, SecureStream},
+    throttle::Throttle,
+    wire::noise::key_pair::PublicKey,
+};
 
 /// A request that does not name its caller, and is therefore refused.
 const ANONYMOUS: u8 = 1;
 pub(super) const CALL: u8 = 2;
 const WATCH: u8 = 3;
 const HOLD: u8 = 4;
+const LIFELINE: u8 = 5;
 
 const ACCEPTED: u8 = 0;
 /// The response to an unknown type of request.
@@ -80,6 +86,12 @@ impl Caller {
         Ok(Box::new(self.request(HOLD, address, callee, key).await?))
     }
 
+    /// Opens a stream on which this member can offer a lifeline.
+    pub(super) async fn lifeline(&self, address: &str, callee: BootId) -> io::Result<SecureStream> {
+        let key = self.roster.key_of(callee).map(|(key, _)| key);
+        self.request(LIFELINE, address, callee, key).await
+    }
+
     async fn request(
         &self,
         request_type: u8,
@@ -117,6 +129,7 @@ enum Purpose {
     Calls,
     Watch,
     Hold,
+    Lifeline,
 }
 
 /// An authenticated connection whose request has been read.
@@ -140,6 +153,7 @@ impl Request {
             CALL => Purpose::Calls,
             WATCH => Purpose::Watch,
             HOLD => Purpose::Hold,
+            LIFELINE => Purpose::Lifeline,
             _ => {
                 if request_type == ANONYMOUS && WARNINGS.allows() {
                     tracing::warn!(target: LOG, "refused a caller that does not name itself: {OUTDATED}");
@@ -151,6 +165,12 @@ impl Request {
         let caller = BootId::from_random(stream.read_u128_le().await?);
         Ok(Self { stream, to, purpose, caller, key })
     }
+}
+
+/// An admitted stream on which `caller` offers a lifeline.
+pub(super) struct LifelineRequest {
+    pub(super) caller: BootId,
+    pub(super) stream: Detached,
 }
 
 /// The members that accept streams from one listener.
@@ -166,6 +186,7 @@ struct Callee {
 #[derive(Debug, Clone)]
 enum Destination {
     Member(mpsc::Sender<Incoming>),
+    Lifelines(mpsc::Sender<LifelineRequest>),
     /// The listener keeps the stream open until the token is cancelled, however busy the member is.
     Listener(CancellationToken),
 }
@@ -174,6 +195,7 @@ impl Callee {
     fn is_open(&self) -> bool {
         match &self.destination {
             Destination::Member(streams) => !streams.is_closed(),
+            Destination::Lifelines(requests) => !requests.is_closed(),
             Destination::Listener(closing) => !closing.is_cancelled(),
         }
     }
@@ -207,6 +229,19 @@ impl Callees {
         receiver
     }
 
+    /// Returns the requests of the members that want `member` to watch their lifelines.
+    pub(super) fn accept_lifelines(
+        &self,
+        member: BootId,
+        roster: Arc<Roster>,
+    ) -> mpsc::Receiver<LifelineRequest> {
+        let (requests, receiver) = mpsc::channel(BACKLOG);
+        let destination = Destination::Lifelines(requests);
+
+        self.insert(member, Purpose::Lifeline, Callee { roster, destination });
+        receiver
+    }
+
     /// Accepts watch streams for `member`. Dropping the guard closes them.
     pub(super) fn accept_watchers(&self, member: BootId, roster: Arc<Roster>) -> DropGuard {
         let closing = CancellationToken::new();
@@ -237,6 +272,14 @@ impl Callees {
 
         let streams = match member.destination {
             Destination::Member(streams) => streams,
+            // A lifeline concerns only its caller's own process, so it outlives the grant.
+            Destination::Lifelines(requests) => {
+                send(&mut stream, &[ACCEPTED]).await?;
+                let request = LifelineRequest { caller, stream: stream.detach()? };
+                return requests
+                    .try_send(request)
+                    .map_err(|_full| io::ErrorKind::WouldBlock.into());
+            }
             Destination::Listener(closing) => {
                 send(&mut stream, &[ACCEPTED]).await?;
                 let serving = watch::stream::serve(grant.apply(Box::new(stream)));

@@ -38,7 +38,7 @@ use pogo_core::{
         key::{Key, KeyRing},
     },
     id::{BootId, ClusterName, Scope},
-    membership::{Join, MembershipError, Session},
+    membership::{Join, MembershipError, Role, Session},
     store::lock,
 };
 use tokio::time::{Instant, sleep};
@@ -52,10 +52,14 @@ use self::{
     watch::{
         Watch,
         hold::{HoldSettings, HoldTasks},
+        proofs::{
+            Proofs,
+            markers::{self, Markers},
+        },
         view::{self, SharedView, View},
     },
 };
-use crate::local_address::THIS;
+use crate::{local_address::THIS, proof::marker::Marker};
 
 /// The `tracing` target of this module.
 const LOG: &str = "pogo::calls";
@@ -200,8 +204,8 @@ impl CallsConfig {
     /// Sets whether this member takes part in fast failover, as with `expel=yes|no`. The default is `true`.
     ///
     /// If a member's call port closes and it does not answer through the store, the others end its session without waiting
-    /// for its lease. They spare a member with strict children, and all members of a scope with quorum children.
-    /// With `false`, this member neither expels nor is expelled.
+    /// for its lease. They spare a member with strict children, and all members of a scope with quorum children, unless its
+    /// kernel proves that the process has ended. With `false`, this member neither expels nor is expelled, and offers no proof.
     #[must_use]
     pub const fn expel(mut self, is_enabled: bool) -> Self {
         self.expels = is_enabled;
@@ -251,6 +255,7 @@ pub struct Calls {
     listeners: Mutex<BTreeMap<ClusterName, Arc<Listener>>>,
     /// A rejoining member keeps its roster and view, because the other members may not have rejoined yet.
     rosters: Mutex<Rosters>,
+    markers: Markers,
 }
 
 type Rosters = BTreeMap<(ClusterName, Scope, BootId), (Arc<Roster>, SharedView)>;
@@ -265,6 +270,8 @@ pub struct CallEndpoint {
     view: SharedView,
     /// Set if the member watches others, and is watched.
     ring: Option<HoldSettings>,
+    is_client: bool,
+    marker: Option<Arc<Marker>>,
 }
 
 impl Calls {
@@ -275,6 +282,7 @@ impl Calls {
             backend,
             listeners: Mutex::new(BTreeMap::new()),
             rosters: Mutex::new(BTreeMap::new()),
+            markers: Markers::new(),
         }
     }
 
@@ -318,7 +326,14 @@ impl Calls {
         let on_ring = config.filter(|config| config.expels && endpoint.listener.is_some());
         let ring = on_ring.map(|config| HoldSettings::new(join, config.effective_failover(ttl)));
         view::advertise(&mut join.metadata, ring.is_some());
-        Ok(CallEndpoint { ring, ..endpoint })
+
+        let is_client = join.metadata.role() == Role::Client;
+        let marker = on_ring.filter(|_| !is_client).and_then(|_| {
+            // This also removes old markers, which a process that is always killed during its join would pile up.
+            markers::note_deaths(&endpoint.view);
+            self.markers.of(join.boot)
+        });
+        Ok(CallEndpoint { ring, is_client, marker, ..endpoint })
     }
 
     /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover. The [default](CallsConfig::default)
@@ -362,7 +377,15 @@ impl Calls {
         view: SharedView,
     ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
-        let without_port = CallEndpoint { backend, listener: None, roster, view, ring: None };
+        let without_port = CallEndpoint {
+            backend,
+            listener: None,
+            roster,
+            view,
+            ring: None,
+            is_client: false,
+            marker: None,
+        };
         let Some(mut config) = config.cloned() else { return Ok(without_port) };
 
         if config.is_auto {
@@ -443,6 +466,11 @@ impl CallEndpoint {
             HoldTasks::start(&session, listener, &self.roster, &self.view, settings)
         });
 
+        // No child waits for a client's session to end.
+        let proofs = listener.filter(|_| !self.is_client).and_then(|(listener, ..)| {
+            Proofs::start(&session, listener, &self.roster, &self.view, self.marker.clone())
+        });
+
         let view = self.view.clone();
         let events = session.events.map(move |mut event| {
             view.send_if_modified(|it| it.observe(&mut event));
@@ -451,7 +479,7 @@ impl CallEndpoint {
 
         session.events = Box::pin(Feed::new(events.boxed(), Arc::clone(&self.roster)));
         session.presence =
-            CallPresence::over(session.presence, &session.me, self, watch, hold).await?;
+            CallPresence::over(session.presence, &session.me, self, watch, hold, proofs).await?;
         Ok(session)
     }
 }

@@ -17,7 +17,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         CALLS_ADDRESS, ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError,
-        OwnedUpdate, Presence, Stream, Suspects, holds::Holds,
+        MissingProof, OwnedUpdate, Presence, Stream, Suspects, holds::Holds,
     },
     record::Key,
     time::Timestamp,
@@ -35,7 +35,7 @@ use super::{
     listener::Listener,
     lock,
     roster::Roster,
-    watch::{Watch, hold::HoldTasks, view::SharedView},
+    watch::{Watch, hold::HoldTasks, proofs::Proofs, view::SharedView},
 };
 
 /// Interval between checks for a change of the local address.
@@ -58,6 +58,7 @@ pub(super) struct CallPresence {
     boot: BootId,
     hold: Option<HoldTasks>,
     listener: Option<Arc<Listener>>,
+    proofs: Option<Proofs>,
     roster: Arc<Roster>,
     cache: Arc<AddressCache>,
     view: SharedView,
@@ -75,6 +76,7 @@ impl CallPresence {
         endpoint: CallEndpoint,
         ring: Option<Watch>,
         hold: Option<HoldTasks>,
+        proofs: Option<Proofs>,
     ) -> Result<Arc<dyn Presence>, MembershipError> {
         let CallEndpoint { backend, listener, roster, view, .. } = endpoint;
         let mut watcher = None;
@@ -99,6 +101,7 @@ impl CallPresence {
             boot: me.boot,
             hold,
             listener: open,
+            proofs,
             roster,
             cache,
             view,
@@ -214,6 +217,10 @@ impl Presence for CallPresence {
 
     fn suspects(&self) -> Option<Suspects> {
         Some(self.ring.as_ref()?.suspects.clone())
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        Some(self.proofs.as_ref()?.missing.clone())
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

@@ -25,7 +25,8 @@ use crate::{
     proxy::Route,
     strict::{Process, token},
     supervisors::{
-        KIND, Ledger, listen, next, owned_by, shows, spec, started, wait_for_members, with_kind,
+        KIND, Ledger, SCOPE, listen, next, owned_by, shows, spec, started, wait_for_members,
+        with_kind,
     },
     wait::{eventually, throughout},
 };
@@ -47,14 +48,16 @@ impl Pair {
     async fn over(store: Store, server: &dyn StoreServer, cluster: &str) -> Self {
         let [child] = owned_by("ash", &NAMES);
         let route = server.route().await;
-        let url = store.url(&route.endpoints(), cluster, &short_ttl());
+        // `birch` watches the lifeline of `ash`, which must prove nothing before the abort (R53).
+        let url = store.url_with_calls(&route.endpoints(), cluster, &short_ttl());
         let ash = Process::start("blocking_member", &[&url, "ash", child.as_str()]);
         let (_, line) = eventually("its child runs", WITHIN, || async {
             ash.last("runs with token").ok_or_else(|| ash.since(None))
         })
         .await;
         let ledger = Ledger::default();
-        let birch = with_kind(store.builder(&server.endpoints(), cluster, "birch"), &ledger);
+        let url = store.url_with_calls(&server.endpoints(), cluster, &short_ttl());
+        let birch = with_kind(Supervisor::builder(SCOPE).backend(url).name("birch"), &ledger);
         let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
         let runs = |status: &Status| *status == Status::Running;
         shows(&birch, &child, "the child runs on ash", |it| runs(&it.status)).await;

@@ -95,6 +95,8 @@ mod postgres;
 #[cfg(test)]
 mod power_cut;
 #[cfg(test)]
+mod proofs;
+#[cfg(test)]
 mod random_outages;
 #[cfg(test)]
 mod redis;

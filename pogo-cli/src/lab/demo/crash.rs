@@ -21,7 +21,7 @@ use pogo::{
     backend::{
         membership::{
             Capabilities, ChallengeRecords, ClaimOutcome, Claims, DumpCursor, DumpPage, Event,
-            ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError,
+            ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError, MissingProof,
             MissingSetting, OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords,
             Storage, Stream, Suspects, TokenEpoch,
             holds::Holds,
@@ -277,6 +277,10 @@ impl Presence for SessionProxy {
 
     fn suspects(&self) -> Option<Suspects> {
         self.presence()?.suspects()
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        self.presence()?.missing_proof()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

@@ -86,7 +86,7 @@ pub(in crate::runtime) fn assemble(runs: &RunTable, parts: Parts) -> Member {
     // The task calls `Entity::configure`, and application code must not run on the driver thread (R24).
     children_runtime.spawn(mode_changes::maintain(supervisor.clone()));
 
-    let (call_port, port) = watch::channel(CallPort::Open(None));
+    let (call_port, port) = watch::channel(CallPort::Open(None, None));
     parts.background.spawn(reachability::monitor(supervisor.clone(), port));
 
     Member { supervisor, dispatcher, call_port }

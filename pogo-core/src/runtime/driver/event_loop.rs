@@ -224,8 +224,9 @@ impl Driver {
         let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
         self.lacks_listener = streams.is_none();
         let suspects = self.sessions.presence().and_then(|presence| presence.suspects());
+        let proof = self.sessions.presence().and_then(|presence| presence.missing_proof());
         let call_port =
-            if streams.is_some() { CallPort::Open(suspects) } else { CallPort::Missing };
+            if streams.is_some() { CallPort::Open(suspects, proof) } else { CallPort::Missing };
         self.call_port.send_replace(call_port);
 
         let runs = &self.runs;

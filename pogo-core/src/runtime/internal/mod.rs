@@ -80,6 +80,7 @@ pub use super::{
     },
     operations::{
         deploy_records::{deploy_record, deploy_records, replace_deploy_record},
+        missing_proof::proof_notices,
         reachability::unreachable_members,
         snapshot::{
             replacement::set_raw_state,

@@ -6,17 +6,19 @@
 
 use std::{collections::BTreeMap, future::pending, time::Duration};
 
+use futures_util::future::{OptionFuture, join};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::missing_proof;
 use crate::{
     LOG,
     id::{ChildId, MemberName},
     invisible::Escaped,
-    membership::Suspects,
+    membership::{MissingProof, Suspects},
     node::{Inspect, Signal},
     runtime::{
         child::reason::shorten,
@@ -42,8 +44,8 @@ const NO_PORT: &str = "it has entities or callable children, but no port for cal
 /// What the current session provides for calls.
 #[derive(Debug, Clone)]
 pub(in crate::runtime) enum CallPort {
-    /// The member accepts calls. It has suspects if it watches other members.
-    Open(Option<Suspects>),
+    /// The member accepts calls. It has the two channels if it watches other members, and is watched.
+    Open(Option<Suspects>, Option<MissingProof>),
     Missing,
 }
 
@@ -57,8 +59,11 @@ pub(in crate::runtime) async fn monitor(
             let current = port.borrow_and_update().clone();
             let report = async {
                 match current {
-                    CallPort::Open(Some(suspects)) => report_exits(&member, suspects).await,
-                    CallPort::Open(None) => {}
+                    CallPort::Open(suspects, reason) => {
+                        let exits = suspects.map(|suspects| report_exits(&member, suspects));
+                        let proof = reason.map(|reason| missing_proof::report(&member, reason));
+                        join(OptionFuture::from(exits), OptionFuture::from(proof)).await;
+                    }
                     CallPort::Missing => report_missing_port(&member).await,
                 }
                 pending::<()>().await;
@@ -158,7 +163,7 @@ async fn report_failures(member: &Supervisor<()>) {
     }
 }
 
-async fn own_name(member: &Supervisor<()>) -> Option<MemberName> {
+pub(super) async fn own_name(member: &Supervisor<()>) -> Option<MemberName> {
     member.read(|node| node.me().map(|me| me.name.clone())).await.ok().flatten()
 }
 
@@ -171,7 +176,7 @@ fn signal(callee: &MemberName, description: &str) -> Option<Signal> {
     Some(Signal { child: ChildId::new(shorten(text)).ok()?, number: number(callee) })
 }
 
-fn number(callee: &MemberName) -> u64 {
+pub(super) fn number(callee: &MemberName) -> u64 {
     xxh3_64(callee.as_str().as_bytes())
 }
 

@@ -1,14 +1,18 @@
 mod admission;
+#[cfg(target_os = "linux")]
+mod proofs;
 mod roster;
 
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
+    sync::LazyLock,
     time::{Duration, Instant, SystemTime},
 };
 
 use futures_util::{StreamExt, stream::BoxStream};
 use pogo_core::{
+    backend::random,
     id::{BootId, MemberId, MemberName, Scope},
     membership::{
         Event, Join, MemberMetadata, MemberStatus, Membership, NameChoice, Presence, Stream,
@@ -48,12 +52,18 @@ fn config(key: Option<u8>) -> CallsConfig {
     CallsConfig::new("127.0.0.1:0".parse().unwrap(), key).unwrap()
 }
 
+/// The id differs between test runs, because an interrupted run leaves markers that prove the death of its members.
+fn boot(number: u128) -> BootId {
+    static RUN: LazyLock<u64> = LazyLock::new(|| u64::from_le_bytes(random().unwrap()));
+    BootId::from_random((u128::from(*RUN) << 64) | number)
+}
+
 fn join_request(number: u128) -> Join {
     Join {
         cluster: cluster(),
         scope: Scope::new("test").unwrap(),
         name: NameChoice::Exactly(MemberName::new(format!("m{number}")).unwrap()),
-        boot: BootId::from_random(number),
+        boot: boot(number),
         metadata: MemberMetadata { version: "1.2".to_owned(), ..MemberMetadata::default() },
         within: Duration::from_secs(5),
         clock: Arc::new(TestClock(Instant::now())),

@@ -7,10 +7,12 @@
 //!
 //! None of this proves that the process is dead. A live member that is expelled rejoins, as after any eviction (R15).
 //!
-//! With `failover`, a guardian also expels a member that is frozen, or that holds claims ([`hold`]).
+//! With `failover`, a guardian also expels a member that is frozen, or that holds claims ([`hold`]). With a proof of its
+//! death, a peer expels any member ([`proofs`]).
 
 mod challenge;
 pub(super) mod hold;
+pub(super) mod proofs;
 mod record;
 pub(super) mod stream;
 mod suspicion;

@@ -22,6 +22,8 @@ use super::hold::Obstacle;
 const WATCHERS: usize = 2;
 /// A process that has lost a session is not expelled for this long.
 pub(super) const IMMUNITY: Duration = Duration::from_secs(60);
+/// A proof of death may be forgotten after this time, unless the feed lists the process.
+const PROOF_RETENTION: Duration = Duration::from_hours(1);
 
 /// The suffixes of the application version with which a member announces whether it is on the ring. 0.8.0 expels
 /// no member while one lacks both.
@@ -60,6 +62,8 @@ pub(in crate::calls) struct View {
     members: BTreeMap<BootId, Peer>,
     /// When each process has last lost a session.
     lost_at: BTreeMap<BootId, Instant>,
+    /// When each process was proved to be dead.
+    proved_dead_at: BTreeMap<BootId, Instant>,
     is_synced: bool,
     is_degraded: bool,
     last_store_error: Option<Instant>,
@@ -178,10 +182,41 @@ impl View {
 
     /// Returns the members that `me` may ask to be its guardian, in the order of preference.
     pub(super) fn guardians(&self, me: BootId) -> Vec<Target> {
+        self.settled_successors(me).collect()
+    }
+
+    fn settled_successors(&self, me: BootId) -> impl Iterator<Item = Target> {
         let settled = self.ring_after(me, me).filter(|peer| peer.is_settled && self.is_synced);
         settled
             .filter_map(|peer| Some(Target { id: peer.id.clone(), address: peer.address.clone()? }))
-            .collect()
+    }
+
+    /// Returns up to `limit` members that may watch a lifeline of `me`, in the order of preference, or `None` during a snapshot.
+    pub(super) fn lifeline_candidates(&self, me: BootId, limit: usize) -> Option<Vec<Target>> {
+        self.is_synced.then(|| self.settled_successors(me).take(limit).collect())
+    }
+
+    /// Returns whether another member could take over the children of `me`.
+    pub(super) fn has_successor(&self, me: BootId) -> bool {
+        self.members.values().any(|peer| peer.is_settled && peer.id.boot != me)
+    }
+
+    pub(in crate::calls) fn note_death(&mut self, boot: BootId) {
+        let members = &self.members;
+        self.proved_dead_at
+            .retain(|dead, at| at.elapsed() < PROOF_RETENTION || members.contains_key(dead));
+        self.proved_dead_at.entry(boot).or_insert_with(Instant::now);
+    }
+
+    #[cfg(all(test, target_os = "linux"))]
+    pub(in crate::calls) fn is_proved_dead(&self, boot: BootId) -> bool {
+        self.proved_dead_at.contains_key(&boot)
+    }
+
+    /// Returns the listed sessions of dead processes, each with the time of its proof.
+    pub(in crate::calls) fn dead_sessions(&self) -> Vec<(MemberId, Instant)> {
+        let dead = self.proved_dead_at.iter();
+        dead.filter_map(|(boot, at)| Some((self.members.get(boot)?.id.clone(), *at))).collect()
     }
 
     /// Returns the reason why this member, as the guardian of `member`, must not expel it now. `ttl` is that of `member`.

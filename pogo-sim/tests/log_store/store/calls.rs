@@ -8,8 +8,8 @@ use futures_util::future::{self, BoxFuture};
 use pogo_core::{
     id::{BootId, MemberId, MemberName},
     membership::{
-        ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, OwnedUpdate,
-        Presence, Storage, Stream, Suspects, Switchboard, holds::Holds,
+        ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError, MissingProof,
+        OwnedUpdate, Presence, Storage, Stream, Suspects, Switchboard, holds::Holds,
     },
     record::Key,
     store::lock,
@@ -121,6 +121,10 @@ impl Presence for WithCalls {
 
     fn suspects(&self) -> Option<Suspects> {
         self.inner.suspects()
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        self.inner.missing_proof()
     }
 
     fn holds(&self) -> Option<Arc<dyn Holds>> {

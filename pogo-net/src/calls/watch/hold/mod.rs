@@ -46,7 +46,7 @@ impl Obstacle {
     const fn describe(self) -> &'static str {
         match self {
             Self::NoPeer => {
-                "it has no guardian: no other member is active, or none has `calls` without `expel=no`"
+                "it has no guardian: no other member is active, or all have `calls=no` or `expel=no`"
             }
             Self::Unreachable => {
                 "it has no guardian: check that it can reach its peers' call ports"
