@@ -38,7 +38,7 @@ use pogo_core::{
         key::{Key, KeyRing},
     },
     id::{BootId, ClusterName, Scope},
-    membership::{Join, MembershipError, Session},
+    membership::{Join, MembershipError, Role, Session},
     store::lock,
 };
 use tokio::time::{Instant, sleep};
@@ -52,10 +52,14 @@ use self::{
     watch::{
         Watch,
         hold::{HoldSettings, HoldTasks},
+        proofs::{
+            Proofs,
+            markers::{self, Markers},
+        },
         view::{self, SharedView, View},
     },
 };
-use crate::local_address::THIS;
+use crate::{local_address::THIS, proof::marker::Marker};
 
 /// The `tracing` target of this module.
 const LOG: &str = "pogo::calls";
@@ -88,10 +92,13 @@ pub const PORT: u16 = 7947;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct CallsConfig {
     bind: SocketAddr,
     /// Whether each join selects the IP address of `bind`.
     is_auto: bool,
+    /// Whether the member joins without a port if it cannot open one, because no setting has asked for calls.
+    is_optional: bool,
     keys: Option<KeyRing>,
     trusts_store: bool,
     expels: bool,
@@ -124,6 +131,14 @@ pub enum CallsConfigError {
         /// The invalid time.
         given: Duration,
     },
+}
+
+impl Default for CallsConfig {
+    /// Returns the settings of a store's URL without `calls`. They are those of [`auto`](Self::auto), except that a member
+    /// that cannot listen joins without calls.
+    fn default() -> Self {
+        Self { is_optional: true, ..Self::auto() }
+    }
 }
 
 impl CallsConfig {
@@ -167,6 +182,7 @@ impl CallsConfig {
         Self {
             bind,
             is_auto: false,
+            is_optional: false,
             keys,
             trusts_store: false,
             expels: true,
@@ -188,8 +204,8 @@ impl CallsConfig {
     /// Sets whether this member takes part in fast failover, as with `expel=yes|no`. The default is `true`.
     ///
     /// If a member's call port closes and it does not answer through the store, the others end its session without waiting
-    /// for its lease. They spare a member with strict children, and all members of a scope with quorum children.
-    /// With `false`, this member neither expels nor is expelled.
+    /// for its lease. They spare a member with strict children, and all members of a scope with quorum children, unless its
+    /// kernel proves that the process has ended. With `false`, this member neither expels nor is expelled, and offers no proof.
     #[must_use]
     pub const fn expel(mut self, is_enabled: bool) -> Self {
         self.expels = is_enabled;
@@ -209,6 +225,7 @@ impl CallsConfig {
             return Err(CallsConfigError::Failover { given: within });
         }
         self.failover = Some(within);
+        self.is_optional = false;
         Ok(self)
     }
 
@@ -225,6 +242,7 @@ impl CallsConfig {
     pub fn advertise(mut self, address: &str) -> Result<Self, CallsConfigError> {
         let otherwise = |_fault| CallsConfigError::Advertise { address: address.to_owned() };
         self.advertise = Some(address.parse().map_err(otherwise)?);
+        self.is_optional = false;
         Ok(self)
     }
 }
@@ -237,6 +255,7 @@ pub struct Calls {
     listeners: Mutex<BTreeMap<ClusterName, Arc<Listener>>>,
     /// A rejoining member keeps its roster and view, because the other members may not have rejoined yet.
     rosters: Mutex<Rosters>,
+    markers: Markers,
 }
 
 type Rosters = BTreeMap<(ClusterName, Scope, BootId), (Arc<Roster>, SharedView)>;
@@ -251,6 +270,8 @@ pub struct CallEndpoint {
     view: SharedView,
     /// Set if the member watches others, and is watched.
     ring: Option<HoldSettings>,
+    is_client: bool,
+    marker: Option<Arc<Marker>>,
 }
 
 impl Calls {
@@ -261,6 +282,7 @@ impl Calls {
             backend,
             listeners: Mutex::new(BTreeMap::new()),
             rosters: Mutex::new(BTreeMap::new()),
+            markers: Markers::new(),
         }
     }
 
@@ -273,8 +295,8 @@ impl Calls {
     /// error that names the missing settings. `ttl` is the store's lease period.
     ///
     /// # Errors
-    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config` has
-    /// [`failover`](CallsConfig::failover) but does not [expel](CallsConfig::expel).
+    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound and `config` is not the
+    /// [default](CallsConfig::default), or if it has [`failover`](CallsConfig::failover) but does not [expel](CallsConfig::expel).
     ///
     /// # Cancel safety
     /// A port that is already bound stays open for the next attempt.
@@ -301,13 +323,21 @@ impl Calls {
             published_key::append(&mut join.metadata, &key);
         }
 
-        let on_ring = config.filter(|config| config.expels);
+        let on_ring = config.filter(|config| config.expels && endpoint.listener.is_some());
         let ring = on_ring.map(|config| HoldSettings::new(join, config.effective_failover(ttl)));
         view::advertise(&mut join.metadata, ring.is_some());
-        Ok(CallEndpoint { ring, ..endpoint })
+
+        let is_client = join.metadata.role() == Role::Client;
+        let marker = on_ring.filter(|_| !is_client).and_then(|_| {
+            // This also removes old markers, which a process that is always killed during its join would pile up.
+            markers::note_deaths(&endpoint.view);
+            self.markers.of(join.boot)
+        });
+        Ok(CallEndpoint { ring, is_client, marker, ..endpoint })
     }
 
-    /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover.
+    /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover. The [default](CallsConfig::default)
+    /// settings need a published key, so they open no port.
     ///
     /// # Errors
     /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config`
@@ -321,6 +351,7 @@ impl Calls {
         cluster: &ClusterName,
         servers: &[String],
     ) -> Result<CallEndpoint, MembershipError> {
+        let config = config.filter(|config| !config.is_optional);
         if config.is_some_and(|it| it.trusts_store) {
             let reason =
                 "this backend cannot publish keys: set `calls_key`, and omit `calls_trust`"
@@ -346,20 +377,39 @@ impl Calls {
         view: SharedView,
     ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
-        let Some(mut config) = config.cloned() else {
-            return Ok(CallEndpoint { backend, listener: None, roster, view, ring: None });
+        let without_port = CallEndpoint {
+            backend,
+            listener: None,
+            roster,
+            view,
+            ring: None,
+            is_client: false,
+            marker: None,
         };
+        let Some(mut config) = config.cloned() else { return Ok(without_port) };
 
         if config.is_auto {
             config.bind.set_ip(address::automatic(&THIS, servers).await);
         }
-        let listener = self.listener(&config, cluster).await.map_err(|error| {
-            let reason = describe_bind_error(config.bind, &error);
-            MembershipError::Misconfigured { backend, reason }
-        })?;
 
-        let listener = Some((listener, config.advertise, servers.to_vec()));
-        Ok(CallEndpoint { backend, listener, roster, view, ring: None })
+        match self.listener(&config, cluster).await {
+            Ok(listener) => {
+                let listener = Some((listener, config.advertise, servers.to_vec()));
+                Ok(CallEndpoint { listener, ..without_port })
+            }
+            // The member may have no network at all, and reach its store through a Unix socket.
+            Err(error) if config.is_optional => {
+                tracing::info!(
+                    target: LOG, address = %config.bind, %error,
+                    "cannot listen for calls from other members, so this member joins without a port"
+                );
+                Ok(without_port)
+            }
+            Err(error) => {
+                let reason = describe_bind_error(config.bind, &error);
+                Err(MembershipError::Misconfigured { backend, reason })
+            }
+        }
     }
 
     /// Returns the cluster's listener. Replaces it if the automatic address has changed, for example
@@ -416,6 +466,11 @@ impl CallEndpoint {
             HoldTasks::start(&session, listener, &self.roster, &self.view, settings)
         });
 
+        // No child waits for a client's session to end.
+        let proofs = listener.filter(|_| !self.is_client).and_then(|(listener, ..)| {
+            Proofs::start(&session, listener, &self.roster, &self.view, self.marker.clone())
+        });
+
         let view = self.view.clone();
         let events = session.events.map(move |mut event| {
             view.send_if_modified(|it| it.observe(&mut event));
@@ -424,7 +479,7 @@ impl CallEndpoint {
 
         session.events = Box::pin(Feed::new(events.boxed(), Arc::clone(&self.roster)));
         session.presence =
-            CallPresence::over(session.presence, &session.me, self, watch, hold).await?;
+            CallPresence::over(session.presence, &session.me, self, watch, hold, proofs).await?;
         Ok(session)
     }
 }

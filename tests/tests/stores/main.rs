@@ -28,6 +28,8 @@ mod conformance_harness;
 #[cfg(test)]
 mod declared;
 #[cfg(test)]
+mod default_calls;
+#[cfg(test)]
 mod diagnostics;
 #[cfg(test)]
 mod documented_urls;
@@ -92,6 +94,8 @@ mod partitions;
 mod postgres;
 #[cfg(test)]
 mod power_cut;
+#[cfg(test)]
+mod proofs;
 #[cfg(test)]
 mod random_outages;
 #[cfg(test)]

@@ -1,14 +1,18 @@
 mod admission;
+#[cfg(target_os = "linux")]
+mod proofs;
 mod roster;
 
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
+    sync::LazyLock,
     time::{Duration, Instant, SystemTime},
 };
 
 use futures_util::{StreamExt, stream::BoxStream};
 use pogo_core::{
+    backend::random,
     id::{BootId, MemberId, MemberName, Scope},
     membership::{
         Event, Join, MemberMetadata, MemberStatus, Membership, NameChoice, Presence, Stream,
@@ -48,12 +52,18 @@ fn config(key: Option<u8>) -> CallsConfig {
     CallsConfig::new("127.0.0.1:0".parse().unwrap(), key).unwrap()
 }
 
+/// The id differs between test runs, because an interrupted run leaves markers that prove the death of its members.
+fn boot(number: u128) -> BootId {
+    static RUN: LazyLock<u64> = LazyLock::new(|| u64::from_le_bytes(random().unwrap()));
+    BootId::from_random((u128::from(*RUN) << 64) | number)
+}
+
 fn join_request(number: u128) -> Join {
     Join {
         cluster: cluster(),
         scope: Scope::new("test").unwrap(),
         name: NameChoice::Exactly(MemberName::new(format!("m{number}")).unwrap()),
-        boot: BootId::from_random(number),
+        boot: boot(number),
         metadata: MemberMetadata { version: "1.2".to_owned(), ..MemberMetadata::default() },
         within: Duration::from_secs(5),
         clock: Arc::new(TestClock(Instant::now())),
@@ -191,6 +201,30 @@ async fn member_with_failover_finds_a_guardian_on_the_call_port() {
             polls.tick().await;
         }
     }
+}
+
+#[tokio::test]
+async fn only_the_default_settings_join_without_a_port_that_cannot_be_opened() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let unusable =
+        |config| CallsConfig { bind: taken.local_addr().unwrap(), is_auto: false, ..config };
+
+    let store = MemoryBackend::isolated();
+    let member = Member::join(&store, 1, Some(unusable(CallsConfig::default()))).await;
+    assert!(member.presence.incoming_streams().is_none());
+    assert_eq!(member.registration.metadata.version, "1.2 expel:no");
+
+    let calls = Calls::new("store");
+    let explicit = unusable(CallsConfig::auto());
+    let error = calls.prepare(Some(&explicit), &mut join_request(2), &[], TTL).await.unwrap_err();
+    assert!(error.to_string().contains("is in use"), "{error}");
+}
+
+#[tokio::test]
+async fn default_settings_open_no_port_on_a_backend_that_cannot_publish_keys() {
+    let calls = Calls::new("store");
+    let endpoint = calls.open(Some(&CallsConfig::default()), &cluster(), &[]).await.unwrap();
+    assert!(endpoint.listener.is_none());
 }
 
 #[tokio::test]
