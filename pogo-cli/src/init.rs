@@ -7,7 +7,10 @@ use std::{
 
 use clap::Args;
 use pogo::error::PrepareError;
-use pogo_core::{store::first_epoch, time::WallTime};
+use pogo_core::{
+    store::{EpochError as Refused, first_epoch},
+    time::WallTime,
+};
 use serde_json::json;
 
 use crate::epoch::{EpochArgs, EpochError, read_or_raise};
@@ -59,12 +62,32 @@ impl InitError {
 /// # Errors
 /// Returns [`InitError`] if the URL is invalid or a request fails.
 pub(crate) async fn run(args: InitArgs) -> Result<(), InitError> {
-    let text = match (args.json, initialize(&args.backend).await?) {
-        (true, epoch) => json!({ "epoch": epoch }).to_string(),
-        (false, Some(epoch)) => format!("the store is initialized, and its epoch is {epoch}"),
-        (false, None) => "this backend needs no initialization".to_owned(),
+    let was_initialized = is_initialized(&args.backend).await?;
+    let epoch = initialize(&args.backend).await?;
+
+    let text = match epoch {
+        _ if args.json => {
+            json!({ "epoch": epoch, "created": epoch.is_some() && !was_initialized }).to_string()
+        }
+        Some(epoch) if was_initialized => {
+            format!("the cluster was already initialized, and keeps its epoch {epoch}")
+        }
+        Some(epoch) => format!("initialized a new cluster with the epoch {epoch}"),
+        None => "this backend needs no initialization".to_owned(),
     };
     Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// Returns whether the store has an epoch for the cluster.
+async fn is_initialized(url: &str) -> Result<bool, EpochError> {
+    let read = EpochArgs { backend: url.to_owned(), bump: false, to: None, json: false };
+    match read_or_raise(&read).await {
+        Err(EpochError::Etcd(Refused::Store(error))) if error.is_retryable() => {
+            Err(Refused::Store(error).into())
+        }
+        // PostgreSQL may lack the schema. The initialization reports any other permanent error.
+        epoch => Ok(matches!(epoch, Ok(Some(_)))),
+    }
 }
 
 /// Returns the epoch, or `None` if the backend has no store.

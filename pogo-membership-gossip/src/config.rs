@@ -44,7 +44,7 @@ pub struct GossipConfig {
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
     pub(crate) role: Role,
-    pub(crate) accepts_loss: bool,
+    pub(crate) accepts_loss: Option<bool>,
 }
 
 /// Invalid or conflicting gossip settings.
@@ -99,7 +99,7 @@ impl GossipConfig {
             data: None,
             quorum: None,
             role: Role::Voter,
-            accepts_loss: false,
+            accepts_loss: None,
         }
     }
 

@@ -75,7 +75,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
         config = config.seeds(seeds_of(&seeds)?).map_err(|error| setting(&error))?;
     }
     let (name, naming) = url.member()?;
-    let key = Parameter::take(&mut url, ["psk", "key"])?.map(|it| it.value);
+    let key = Parameter::take_path(&mut url, ["psk", "key"])?.map(|it| it.value);
     let timing = url.choice("preset", &PRESETS)?;
     config.failover = url.failover(crate::config::SHORTEST_FAILOVER)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());
@@ -85,7 +85,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     }
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let plaintext = url.choice("plaintext", &[("yes", true)])?;
-    let data = url.take("data");
+    let data = url.take_path("data");
     skip_handshake_choice(&mut url, "legacy_handshake")?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     config.accepts_loss = url.accepts_loss()?;

@@ -36,7 +36,6 @@ pub(crate) const NAME: &str = "libp2p";
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
 pub struct Libp2pConfig {
     pub(crate) listen: Vec<Multiaddr>,
     pub(crate) bootstrap: Vec<PeerAddress>,
@@ -55,7 +54,7 @@ pub struct Libp2pConfig {
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
     pub(crate) role: Role,
-    pub(crate) accepts_loss: bool,
+    pub(crate) accepts_loss: Option<bool>,
 }
 
 /// Invalid or conflicting libp2p settings.
@@ -132,7 +131,7 @@ impl Libp2pConfig {
             data: None,
             quorum: None,
             role: Role::Voter,
-            accepts_loss: false,
+            accepts_loss: None,
         })
     }
 

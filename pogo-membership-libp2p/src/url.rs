@@ -62,7 +62,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, Ba
         config = config.bootstrap(parts(&peer_addresses)).map_err(|error| setting(&error))?;
     }
     let (name, naming) = url.member()?;
-    let files = [url.take("key"), url.take("allow"), url.take("psk"), url.take("data")];
+    let files = ["key", "allow", "psk", "data"].map(|parameter| url.take_path(parameter));
     let timing = url.choice("preset", &PRESETS)?;
     config.failover = url.failover(crate::config::SHORTEST_FAILOVER)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());

@@ -40,7 +40,7 @@ pub struct PostgresConfig {
     pub(crate) is_lossless: bool,
     pub(crate) accepts_best_effort_claims: bool,
     pub(crate) accepts_lost_rows: bool,
-    pub(crate) accepts_loss: bool,
+    pub(crate) accepts_loss: Option<bool>,
     pub(crate) calls: Option<CallsConfig>,
 }
 

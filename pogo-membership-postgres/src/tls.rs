@@ -72,7 +72,7 @@ impl TlsUrl {
             }
         }
 
-        let root = url.take(NAMES.ca).filter(|path| !path.is_empty());
+        let root = url.take_path(NAMES.ca).filter(|path| !path.is_empty());
         let mode = take_mode(url, root.is_some())?;
         let (mode, ca) = if uses_tcp { trust(mode, root)? } else { (Mode::Disable, None) };
 

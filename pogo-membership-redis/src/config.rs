@@ -32,7 +32,6 @@ const MAX_TTL: Duration = Duration::from_secs(600);
 /// # Ok::<(), pogo_membership_redis::RedisConfigError>(())
 /// ```
 #[derive(Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
 pub struct RedisConfig {
     pub(crate) addresses: Vec<Address>,
     pub(crate) discovered: Discovered,
@@ -46,7 +45,7 @@ pub struct RedisConfig {
     pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
     pub(crate) accepts_best_effort_claims: bool,
-    pub(crate) accepts_loss: bool,
+    pub(crate) accepts_loss: Option<bool>,
     pub(crate) replicas: Option<u16>,
     pub(crate) quota_bytes: Option<u64>,
     pub(crate) calls: Option<CallsConfig>,
@@ -106,7 +105,7 @@ impl RedisConfig {
             verifies_server: true,
             is_new_store: false,
             accepts_best_effort_claims: false,
-            accepts_loss: false,
+            accepts_loss: None,
             replicas: None,
             quota_bytes: None,
             calls: None,

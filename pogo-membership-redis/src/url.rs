@@ -141,7 +141,7 @@ fn credentials(
     login: Login,
 ) -> Result<Option<Reloading<(String, String)>>, BackendError> {
     let user_parameter = url.take("user");
-    let file = url.take("password_file");
+    let file = url.take_path("password_file");
     let scheme = url.scheme();
     let Some(userinfo) = userinfo else {
         return login.or_as("default", PASSWORD).reloading(scheme, PASSWORD);

@@ -21,7 +21,26 @@ impl Parameter {
         url: &mut BackendUrl,
         names: [&'static str; 2],
     ) -> Result<Option<Self>, BackendError> {
-        match names.map(|name| url.take(name).map(|value| Self { name, value })) {
+        Self::take_with(url, names, BackendUrl::take)
+    }
+
+    /// Like [`take`](Self::take), for the [path](BackendUrl::take_path) of a file.
+    ///
+    /// # Errors
+    /// Fails in the same case.
+    pub fn take_path(
+        url: &mut BackendUrl,
+        names: [&'static str; 2],
+    ) -> Result<Option<Self>, BackendError> {
+        Self::take_with(url, names, BackendUrl::take_path)
+    }
+
+    fn take_with(
+        url: &mut BackendUrl,
+        names: [&'static str; 2],
+        take: fn(&mut BackendUrl, &'static str) -> Option<String>,
+    ) -> Result<Option<Self>, BackendError> {
+        match names.map(|name| take(url, name).map(|value| Self { name, value })) {
             [Some(one), Some(other)] => {
                 let reason = format!(
                     "`{}` and `{}` are the same setting: give only one",

@@ -31,7 +31,9 @@ pub(super) fn with_default(url: &str, name: Option<&str>) -> String {
     let Some(directory) = path.to_str() else { return url.to_owned() };
     let is_new = !path.join("records").exists();
 
-    if Waiver::Loss.is_given() {
+    let refuses_loss =
+        BackendUrl::parse(url).and_then(|mut url| url.accepts_loss()) == Ok(Some(false));
+    if Waiver::Loss.is_given() && !refuses_loss {
         if !is_new {
             tracing::warn!(target: TARGET, directory, "ignoring the data in the default directory, because POGO_ACCEPT_LOSS is set");
         }
@@ -49,7 +51,7 @@ fn choose(url: &str, name: Option<&str>, offers: Offers) -> Option<PathBuf> {
     let needs_directory = matches!(url.scheme(), "gossip" | "libp2p")
         && is_voter
         && url.take("data").is_none()
-        && !url.accepts_loss().ok()?;
+        && url.accepts_loss().ok()? != Some(true);
     if !needs_directory {
         return None;
     }

@@ -24,7 +24,7 @@ impl Login {
 
     /// Extracts the login parameters from `url`.
     pub fn take(url: &mut BackendUrl) -> Self {
-        Self { user: url.take("user"), file: url.take("password_file") }
+        Self { user: url.take("user"), file: url.take_path("password_file") }
     }
 
     /// Uses `user` as the default user name if a password is given, either in a file or in the
@@ -162,9 +162,9 @@ impl TlsFiles {
     /// Extracts the TLS parameters from `url`.
     pub fn take(url: &mut BackendUrl) -> Self {
         Self {
-            ca: url.take("ca"),
-            cert: url.take("cert"),
-            key: url.take("key"),
+            ca: url.take_path("ca"),
+            cert: url.take_path("cert"),
+            key: url.take_path("key"),
             domain: url.take("domain"),
             names: TlsParameters::STANDARD,
         }
@@ -172,7 +172,13 @@ impl TlsFiles {
 
     /// Extracts the client's certificate and key under other names. `ca` is the file of the trusted certificates.
     pub fn take_as(url: &mut BackendUrl, names: TlsParameters, ca: Option<String>) -> Self {
-        Self { ca, cert: url.take(names.cert), key: url.take(names.key), domain: None, names }
+        Self {
+            ca,
+            cert: url.take_path(names.cert),
+            key: url.take_path(names.key),
+            domain: None,
+            names,
+        }
     }
 
     /// Loads the certificate and key files. `ca` is required.

@@ -34,6 +34,8 @@ pub struct BackendUrl {
     known: Vec<&'static str>,
     /// Whether an `@` follows the `?`. The parameters may then be part of a password.
     may_split_password: bool,
+    /// A parameter whose path begins with a `~` that no shell has expanded.
+    unexpanded_path: Option<&'static str>,
 }
 
 impl BackendUrl {
@@ -89,7 +91,8 @@ impl BackendUrl {
 
         let scheme = scheme.to_ascii_lowercase();
         let rest = rest.trim().to_owned();
-        Ok(Self { scheme, rest, parameters, known: Vec::new(), may_split_password })
+        let known = Vec::new();
+        Ok(Self { scheme, rest, parameters, known, may_split_password, unexpanded_path: None })
     }
 
     /// Like [`parse`](Self::parse), for a backend that has a single scheme.
@@ -163,6 +166,18 @@ impl BackendUrl {
         self.parameters.remove(parameter)
     }
 
+    /// Like [`take`](Self::take), for the path of a file or directory.
+    ///
+    /// A shell does not expand `~` inside a URL. If the path begins with one, [`finish`](Self::finish) therefore fails, unless
+    /// something is already stored under that literal path.
+    pub fn take_path(&mut self, parameter: &'static str) -> Option<String> {
+        let path = self.take(parameter)?;
+        if path.starts_with('~') && !is_in_use(Path::new(&path)) {
+            self.unexpanded_path = Some(parameter);
+        }
+        Some(path)
+    }
+
     /// Extracts `name=NAME` and returns the member name and conflict policy. `name=auto` selects
     /// the host name, with a suffix if that name is in use.
     ///
@@ -176,13 +191,14 @@ impl BackendUrl {
         }
     }
 
-    /// Extracts `accept_loss=yes`, which lifts the refusals that protect stored state.
+    /// Extracts `accept_loss`. The value `yes` lifts the refusals that protect stored state, and `no` keeps them even if
+    /// `POGO_ACCEPT_LOSS` is set.
     ///
     /// # Errors
     /// Returns [`BackendError::Setting`] unless the value is `yes`, `no`, `true` or `false`.
-    pub fn accepts_loss(&mut self) -> Result<bool, BackendError> {
+    pub fn accepts_loss(&mut self) -> Result<Option<bool>, BackendError> {
         let values = [("yes", true), ("true", true), ("no", false), ("false", false)];
-        Ok(self.choice("accept_loss", &values)? == Some(true))
+        self.choice("accept_loss", &values)
     }
 
     /// Extracts a parameter that must match one of `values`, ignoring case.
@@ -268,7 +284,16 @@ impl BackendUrl {
     /// # Errors
     /// Returns [`BackendError::UnknownParameter`], which lists the supported parameters. If the
     /// unknown name may be part of a password, returns [`BackendError::Malformed`] without it.
+    /// Returns [`BackendError::Setting`] if [`take_path`](Self::take_path) has found an unexpanded `~`.
     pub fn finish(self) -> Result<(), BackendError> {
+        // The message omits the value, because a user may have given a key instead of its file.
+        if let Some(parameter) = self.unexpanded_path {
+            let why = format!(
+                "`{parameter}` begins with `~`, which is not expanded in a URL: write the full path, or `$HOME` in a shell"
+            );
+            return Err(BackendError::setting(&self.scheme, &why));
+        }
+
         match self.parameters.into_keys().next() {
             None => Ok(()),
             Some(_) if self.may_split_password => Err(malformed(&format!(
@@ -306,6 +331,11 @@ pub fn percent_decode(text: &str) -> Result<String, BackendError> {
     }
     String::from_utf8(percent_decode_str(text).collect())
         .map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
+}
+
+/// Returns whether `path` is a file, or a directory with an entry.
+fn is_in_use(path: &Path) -> bool {
+    path.read_dir().map_or_else(|_| path.exists(), |mut entries| entries.next().is_some())
 }
 
 /// Fails if a parameter or a fragment would become part of the address or the path. A password may contain any separator.

@@ -29,9 +29,9 @@ impl Waiver {
     }
 }
 
-/// Returns whether the operator has given [`Waiver::Loss`], in the environment or in the URL of `backend`.
+/// Returns whether the operator has given [`Waiver::Loss`]. The URL of `backend` overrides the environment.
 pub(crate) fn is_loss_accepted(backend: &Capabilities) -> bool {
-    backend.accepts_loss || Waiver::Loss.is_given()
+    backend.accepts_loss.unwrap_or_else(|| Waiver::Loss.is_given())
 }
 
 fn is_yes(value: &str) -> bool {

@@ -47,8 +47,9 @@ pub struct Capabilities {
     ///
     /// If it is set before or after the first join, a member that stores state refuses to start.
     pub loss_risk: Option<&'static str>,
-    /// Whether the operator accepts the loss of acknowledged writes, as with `accept_loss=yes` in a URL.
-    pub accepts_loss: bool,
+    /// Whether the operator accepts the loss of acknowledged writes, as with `accept_loss` in a URL. If this is `None`,
+    /// the variable `POGO_ACCEPT_LOSS` decides.
+    pub accepts_loss: Option<bool>,
     /// The consistency of conditional writes (`Expect::Absent` and `Expect::Exactly`).
     pub compare_and_set: Guarantee,
     /// The consistency of claims (lease-backed locks).
@@ -100,7 +101,7 @@ impl Capabilities {
         Self {
             durability: Durability::Members,
             loss_risk: None,
-            accepts_loss: false,
+            accepts_loss: None,
             compare_and_set: Guarantee::None,
             claims: Guarantee::None,
             max_value_bytes: 1024 * 1024 + 64 * 1024,

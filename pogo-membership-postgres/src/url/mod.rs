@@ -136,7 +136,7 @@ fn read(
     let uses_tcp = addresses.iter().flatten().any(|address| !address.is_unix_socket());
     let tls = TlsUrl::take(&mut url, &mut client, uses_tcp)?;
     let user = url.take("user");
-    let password_file = url.take("password_file");
+    let password_file = url.take_path("password_file");
 
     let (schema, cluster) = take_location(&mut url, client.get_options())?;
     let (name, naming) = url.member()?;

@@ -25,7 +25,7 @@ impl CallsUrl {
     pub fn take(url: &mut BackendUrl) -> Self {
         Self {
             calls: url.take("calls"),
-            key: Parameter::take(url, ["psk", "calls_key"]),
+            key: Parameter::take_path(url, ["psk", "calls_key"]),
             advertise: Parameter::take(url, ["advertise", "calls_advertise"]),
             handshake: skip_handshake_choice(url, "calls_legacy_handshake"),
             trusts_store: url.choice("calls_trust", &[("store", true)]),

@@ -196,3 +196,22 @@ on_each_store! {
     etcd: default, redis: default, postgres: default;
     counter_runs_on_a_store,
 }
+
+#[test]
+fn every_path_that_begins_with_a_tilde_is_refused_with_the_remedy() {
+    use pogo::backend::{AllBackends, Backends};
+
+    for (url, parameters) in [
+        ("gossip://127.0.0.1:0?", "data key psk"),
+        ("libp2p://127.0.0.1:0?", "data key psk allow"),
+        ("etcds://127.0.0.1?calls=auto&", "ca cert key password_file calls_key psk"),
+        ("rediss://127.0.0.1?calls=auto&", "ca cert key password_file calls_key psk"),
+        ("postgres://shop@127.0.0.1?", "sslrootcert sslcert sslkey password_file calls_key"),
+    ] {
+        for parameter in parameters.split(' ') {
+            let url = format!("{url}{parameter}=~/x");
+            let error = AllBackends::open(&url).unwrap_err().to_string();
+            assert!(error.contains(&format!("`{parameter}` begins with `~`")), "{url}: {error}");
+        }
+    }
+}

@@ -37,9 +37,11 @@ async fn wiped_store_serves_no_state_until_it_is_initialized(store: Store) {
     let server = store.start().await;
     let url = url_without_new(store, &server.endpoints());
     let first = init(&url).await;
+    let epoch = first.strip_prefix("initialized a new cluster with the epoch ").expect(&first);
     let member = bank(&url).start().await.unwrap();
     assert_eq!(deposit(&member).await, 1);
-    assert_eq!(init(&url).await, first, "a second call must keep the epoch");
+    let second = init(&url).await;
+    assert_eq!(second, format!("the cluster was already initialized, and keeps its epoch {epoch}"));
     member.shutdown().await;
 
     server.wipe().await;
@@ -53,7 +55,7 @@ async fn wiped_store_serves_no_state_until_it_is_initialized(store: Store) {
     assert_matches!(error, StartError::EmptyStore { .. });
     assert!(error.to_string().contains("pogo init"), "{error}");
 
-    init(&url).await;
+    assert!(init(&url).await.starts_with("initialized a new cluster"));
     assert_eq!(deposit(&bank(&url).start().await.unwrap()).await, 1);
 }
 

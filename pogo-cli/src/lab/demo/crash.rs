@@ -143,7 +143,7 @@ impl Membership for Crashable {
     fn capabilities(&self) -> Capabilities {
         // The cluster ends with the demo, so it needs no durable backend.
         let mut capabilities = self.backend.capabilities();
-        capabilities.accepts_loss = true;
+        capabilities.accepts_loss = Some(true);
         capabilities
     }
 
