@@ -199,7 +199,7 @@ pub enum Exclusivity {
     ///
     /// | Backend | Mode |
     /// |---|---|
-    /// | One that supports strict mode, such as etcd, or Redis with `accept_best_effort_claims=yes` | [`Strict`](Self::Strict) |
+    /// | One that supports strict mode, such as etcd, or one Redis server that syncs each write | [`Strict`](Self::Strict) |
     /// | Gossip or libp2p with `quorum=N` | [`Quorum`](Self::Quorum), with the voters' size. Only voters run the child |
     /// | Any other | The spec is refused |
     ///

@@ -1,6 +1,6 @@
 //! Decides what a write waits for, so that a crash or a failover of the server loses no acknowledged state.
 //!
-//! A write is safe once a majority of the servers has it. Without replicas, it must be synced to the append-only file.
+//! A write survives a restart once the primary has synced it, and a failover once a majority of the servers has it.
 
 use std::{
     sync::{
@@ -10,16 +10,15 @@ use std::{
     time::Duration,
 };
 
-use redis::{Value, cmd};
 use tokio::time::sleep;
 
 use crate::{
     LOG,
     connect::Connection,
     error::Failure,
-    reply::Reply,
+    persistence::{Continuity, SyncPolicy},
     scripts::REQUIRE_REPLICAS,
-    server_info::{field, info},
+    server_info::info,
     store::Store,
 };
 
@@ -28,16 +27,19 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 
 const INFO_DENIED: &str = "it may not run `INFO`, which shows whether the server evicts keys and persists its data: \
     add `+info` to the user's ACL";
-const NOT_SYNCED: &str = "it waits for no replica, and the server does not sync each write to its disk: set \
-    `appendonly yes` and `appendfsync always` in redis.conf, and leave `no-appendfsync-on-rewrite` off";
+const NOT_SYNCED: &str = "the server does not sync each write to its disk, so its restart loses writes, even if it has \
+    replicas: set `appendonly yes` and `appendfsync always` in the redis.conf of every server, and leave \
+    `no-appendfsync-on-rewrite` off";
 const SYNC_UNKNOWN: &str = "it cannot tell whether the server syncs each write to its disk: set `appendfsync always` in \
     redis.conf, and add `+waitaof` to the user's ACL, or `+config|get` before Redis 7.2";
+const RESTARTED: &str = "the server has restarted, and has lost writes unless it had `appendfsync always`, which this user \
+    cannot see: check that setting, and add `+waitaof` to the user's ACL, or `+config|get` before Redis 7.2";
 
 /// What a write waits for after the server has executed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Confirmation {
-    Replicas(u16),
-    Sync,
+pub(crate) struct Confirmation {
+    pub(crate) replicas: u16,
+    pub(crate) awaits_sync: bool,
 }
 
 /// What the sessions of a backend have learned about its server. Clones share that knowledge.
@@ -48,76 +50,137 @@ pub(crate) struct Learned(Arc<Requirements>);
 struct Requirements {
     replicas: AtomicU16,
     awaits_sync: AtomicBool,
+    /// Whether a server has passed the check, so that a member may be running.
+    is_admitted: AtomicBool,
+    /// Whether the server has passed only because it has not restarted.
+    tracks_restarts: AtomicBool,
+}
+
+/// The result of checking a server.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Assessment {
+    /// Why acknowledged writes can be lost, if they can.
+    pub(crate) loss_risk: Option<&'static str>,
+    /// Whether each write is known to be synced, and the cluster has no replica that could be promoted.
+    pub(crate) is_lossless: bool,
 }
 
 impl Store {
     /// Returns what a write must wait for, if anything.
     pub(crate) fn confirmation(&self) -> Option<Confirmation> {
         let learned = self.learned.as_ref().map(|learned| &*learned.0);
-        let counted = learned.map(|learned| learned.replicas.load(Ordering::Relaxed));
+        let counted = learned.map_or(0, |learned| learned.replicas.load(Ordering::Relaxed));
 
-        match self.config.replicas.or(counted) {
-            Some(count @ 1..) => Some(Confirmation::Replicas(count)),
-            Some(0) | None => learned
-                .is_some_and(|learned| learned.awaits_sync.load(Ordering::Relaxed))
-                .then_some(Confirmation::Sync),
-        }
+        let replicas = self.config.replicas.unwrap_or(counted);
+        let awaits_sync =
+            learned.is_some_and(|learned| learned.awaits_sync.load(Ordering::Relaxed));
+        (replicas > 0 || awaits_sync).then_some(Confirmation { replicas, awaits_sync })
     }
 
     /// Returns whether writes and lease renewals wait for replicas.
     pub(crate) fn awaits_replicas(&self) -> bool {
-        matches!(self.confirmation(), Some(Confirmation::Replicas(_)))
+        self.confirmation().is_some_and(|confirmation| confirmation.replicas > 0)
     }
 }
 
-/// Learns what writes must wait for. Returns the reason if nothing can make them safe.
-pub(crate) async fn assess(
+/// Learns what writes must wait for, before a session uses `connection`.
+///
+/// A member that is starting is refused because of the result. One that is running gets an error instead, and so
+/// acknowledges nothing until the server is safe again. A promoted replica can have other settings than the old primary.
+pub(crate) async fn assess(store: &Store, connection: &Connection) -> Result<Assessment, Failure> {
+    let Some(Learned(learned)) = &store.learned else { return Ok(Assessment::default()) };
+    let assessment = inspect(store, connection, learned).await?;
+
+    let was_admitted =
+        learned.is_admitted.fetch_or(assessment.loss_risk.is_none(), Ordering::Relaxed);
+    match assessment.loss_risk {
+        Some(reason) if was_admitted => {
+            Err(Failure::Refused(format!("this member needs durable writes, but {reason}")))
+        }
+        _ => Ok(assessment),
+    }
+}
+
+async fn inspect(
     store: &Store,
     connection: &Connection,
-) -> Result<Option<&'static str>, Failure> {
-    let Some(Learned(learned)) = &store.learned else { return Ok(None) };
-    let Some(persistence) = info(connection, Some("persistence")).await? else {
-        return Ok(Some(INFO_DENIED));
+    learned: &Requirements,
+) -> Result<Assessment, Failure> {
+    let Some(info) = info(connection, None).await? else {
+        return Ok(Assessment { loss_risk: Some(INFO_DENIED), is_lossless: false });
     };
 
+    let policy = SyncPolicy::of(connection, &info).await?;
+    let loss_risk = match policy {
+        SyncPolicy::EachWrite | SyncPolicy::Awaitable => None,
+        SyncPolicy::Hidden => check_for_restart(store, connection, learned, &info).await?,
+        SyncPolicy::Late => Some(NOT_SYNCED),
+    };
+    if loss_risk.is_none() {
+        learned.awaits_sync.store(policy == SyncPolicy::Awaitable, Ordering::Relaxed);
+        learned.tracks_restarts.store(policy == SyncPolicy::Hidden, Ordering::Relaxed);
+    }
+
     // One member's URL can lower the number for all. It cannot raise it, because a mistake would stop every write.
-    if let Some(count) = store.config.replicas {
-        require_replicas(store, connection, "lower", count).await?;
-    }
-    count_replicas(store, connection).await?;
-    if store.awaits_replicas() {
-        return Ok(None);
+    match store.config.replicas {
+        Some(count) => require_replicas(store, connection, "lower", count).await?,
+        None => raise_to_majority(store, connection, &info).await?,
     }
 
-    if field(&persistence, "aof_enabled") != Some("1") {
-        return Ok(Some(NOT_SYNCED));
-    }
-    if let Some(syncs) = syncs_each_write(connection).await? {
-        return Ok((!syncs).then_some(NOT_SYNCED));
-    }
+    let is_synced = matches!(policy, SyncPolicy::EachWrite | SyncPolicy::Awaitable);
+    let has_replicas = store.awaits_replicas() || online_replicas(&info) > 0;
+    Ok(Assessment { loss_risk, is_lossless: is_synced && !has_replicas })
+}
 
-    // With these arguments, the command returns at once.
-    let can_wait = connection.query_optional(cmd("WAITAOF").arg(&[0, 0, 0])).await? != Value::Nil;
-    learned.awaits_sync.store(can_wait, Ordering::Relaxed);
-    Ok((!can_wait).then_some(SYNC_UNKNOWN))
+/// Returns the risk of a server that hides its sync policy.
+///
+/// A member that has outlived the restart continues, because it compares the log with the entries that it has seen (R18).
+async fn check_for_restart(
+    store: &Store,
+    connection: &Connection,
+    learned: &Requirements,
+    info: &str,
+) -> Result<Option<&'static str>, Failure> {
+    let is_running = learned.tracks_restarts.load(Ordering::Relaxed);
+
+    Ok(match Continuity::of(connection, &store.keys, info, is_running).await? {
+        Continuity::Same => None,
+        Continuity::Restarted | Continuity::Untracked if is_running => {
+            tracing::warn!(target: LOG, "{RESTARTED}");
+            None
+        }
+        Continuity::Restarted => Some(RESTARTED),
+        Continuity::Untracked => Some(SYNC_UNKNOWN),
+    })
 }
 
 /// Follows the number of replicas until the connection fails.
 pub(crate) async fn track_replicas(store: &Store, connection: &Connection) -> Result<!, Failure> {
+    let Some(Learned(learned)) = &store.learned else { return std::future::pending().await };
     loop {
         sleep(COUNT_INTERVAL).await;
-        count_replicas(store, connection).await?;
+
+        if store.config.replicas.is_none() {
+            let replication = info(connection, Some("replication")).await?.unwrap_or_default();
+            raise_to_majority(store, connection, &replication).await?;
+        }
+
+        // A server begins a new replication history when its first replica connects.
+        if learned.tracks_restarts.load(Ordering::Relaxed)
+            && let Some(info) = info(connection, None).await?
+        {
+            Continuity::of(connection, &store.keys, &info, false).await?;
+        }
     }
 }
 
-/// Raises the stored number of replicas to a majority of the servers, and adopts it. Does nothing if the URL has a number.
-pub(crate) async fn count_replicas(store: &Store, connection: &Connection) -> Result<(), Failure> {
-    if store.learned.is_none() || store.config.replicas.is_some() {
-        return Ok(());
-    }
-
-    let replication = info(connection, Some("replication")).await?.unwrap_or_default();
-    require_replicas(store, connection, "raise", online_replicas(&replication).div_ceil(2)).await
+/// Raises the stored number of replicas to a majority of the servers in `info`, and adopts it.
+async fn raise_to_majority(
+    store: &Store,
+    connection: &Connection,
+    info: &str,
+) -> Result<(), Failure> {
+    require_replicas(store, connection, "raise", online_replicas(info).div_ceil(2)).await
 }
 
 async fn require_replicas(
@@ -147,22 +210,6 @@ fn online_replicas(replication: &str) -> u16 {
         line.starts_with("slave") && has("state=online") && !has("port=0")
     };
     u16::try_from(replication.lines().filter(is_replica).count()).unwrap_or(u16::MAX)
-}
-
-/// Returns `None` if the server does not show its settings.
-async fn syncs_each_write(connection: &Connection) -> Result<Option<bool>, Failure> {
-    let reply = connection.query_optional(cmd("CONFIG").arg("GET").arg("*appendfsync*")).await?;
-    let mut settings = Reply::of(reply)?;
-
-    let mut syncs = None;
-    while let Some(name) = settings.text()? {
-        match (name.as_str(), settings.text()?.as_deref()) {
-            ("appendfsync", policy) => syncs = Some(policy == Some("always")),
-            ("no-appendfsync-on-rewrite", Some("yes")) => return Ok(Some(false)),
-            _ => {}
-        }
-    }
-    Ok(syncs)
 }
 
 #[cfg(test)]

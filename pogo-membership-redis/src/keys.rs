@@ -10,7 +10,7 @@
 //! | `absent` | never exists | Makes Redis Cluster reject scripts during a slot migration, which could otherwise fail halfway |
 //! | `SCOPE:shared` | hash | Shared records, each prefixed with the number of the log entry that wrote it |
 //! | `SCOPE:index` | hash | The keys of `shared` with the ends of large states, once there is one. See `scripts/index.lua` |
-//! | `SCOPE:meta` | hash | The latest log entry number, the lease clock, the last token, and each member's last entry in `last:NAME`. `replication.rs` writes `barriers` and `probe:NAME`, and `durability.rs` writes `replicas` |
+//! | `SCOPE:meta` | hash | The latest log entry number, the lease clock, the last token, and each member's last entry in `last:NAME`. `replication.rs` writes `barriers` and `probe:NAME`, `durability.rs` writes `replicas`, and `persistence.rs` writes `run` and `history` |
 //! | `SCOPE:members` | hash | Each member's registration |
 //! | `SCOPE:beats` | sorted set | Each member's lease expiry time |
 //! | `SCOPE:holds` | hash | The session id and the hold counter of each member that has raised one (R50) |

@@ -26,6 +26,7 @@ mod error;
 mod keys;
 mod membership;
 mod pacing;
+mod persistence;
 mod quota;
 mod reader;
 mod records;

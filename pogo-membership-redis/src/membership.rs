@@ -22,9 +22,10 @@ use pogo_net::calls::Calls;
 
 use crate::{
     Epoch, LOG, NAME,
+    address::Servers,
     config::RedisConfig,
     connect::Connection,
-    durability::{Learned, assess},
+    durability::{Assessment, Learned, assess},
     error::read_error,
     keys::Keys,
     server_info::Server,
@@ -43,7 +44,7 @@ pub struct RedisMembership {
     /// The durability that the server last reported.
     durability: Mutex<Option<Durability>>,
     /// The result of the latest join that has needed durability.
-    loss_risk: Mutex<Option<&'static str>>,
+    assessment: Mutex<Option<Assessment>>,
     learned: OnceLock<Learned>,
     calls: Calls,
     progress: JoinProgress,
@@ -56,7 +57,7 @@ impl RedisMembership {
             config,
             retained: RetainedStates::new(),
             durability: Mutex::new(None),
-            loss_risk: Mutex::new(None),
+            assessment: Mutex::new(None),
             learned: OnceLock::new(),
             calls: Calls::new(NAME),
             progress: JoinProgress::new(),
@@ -83,12 +84,20 @@ impl Membership for RedisMembership {
     }
 
     /// Reports `Durability::Server` until a join or `learn` has read the server's persistence
-    /// settings.
+    /// settings. Claims are best effort until a join has found a single server that syncs each write.
     fn capabilities(&self) -> Capabilities {
         let durability = lock(&self.durability).unwrap_or(Durability::Server);
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability);
-        capabilities.loss_risk = *lock(&self.loss_risk);
+
+        let assessment = *lock(&self.assessment);
+        capabilities.loss_risk = assessment.and_then(|assessment| assessment.loss_risk);
+        capabilities.join_decides_claims =
+            self.config.servers == Servers::Plain && self.config.replicas.unwrap_or(0) == 0;
+        if capabilities.join_decides_claims && assessment.is_some_and(|found| found.is_lossless) {
+            capabilities.claims = Guarantee::Linearizable;
+        }
+
         capabilities.accepts_loss = self.config.accepts_loss;
         capabilities.dumps = true;
         capabilities.expels = true;
@@ -129,8 +138,10 @@ impl Membership for RedisMembership {
 
         if join.needs_durability {
             store.learned = Some(self.learned.get_or_init(Learned::default).clone());
-            let loss_risk = assess(&store, &connection).await.map_err(read_error)?;
-            *lock(&self.loss_risk) = loss_risk;
+            let mut assessment = assess(&store, &connection).await.map_err(read_error)?;
+            // A resharding can move the keys to a node with replicas.
+            assessment.is_lossless &= !store.is_cluster;
+            *lock(&self.assessment) = Some(assessment);
         }
 
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);

@@ -1,10 +1,11 @@
-//! Waits for the [`Confirmation`] of writes, by replicas or by a sync of the append-only file.
+//! Waits for the [`Confirmation`] of writes, by replicas and by a sync of the append-only file.
 //!
 //! `WAIT` and `WAITAOF` block their connection, and cover the writes only up to that connection's last one. A session
-//! therefore sends a *barrier* on a separate connection: a small write, followed by one of them. A barrier covers every earlier
+//! therefore sends a *barrier* on a separate connection: a small write, followed by those commands. A barrier covers every earlier
 //! write on the server, including one that a repeated request has found already stored. Concurrent requests share it.
 
 use std::{
+    mem,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -26,19 +27,21 @@ use crate::{
 
 /// Waits until all earlier writes on the server are confirmed. This blocks `connection`.
 pub(crate) async fn barrier(connection: &Connection, store: &Store) -> Result<(), Failure> {
-    let Some(confirmation) = store.confirmation() else { return Ok(()) };
+    let Some(Confirmation { replicas, awaits_sync }) = store.confirmation() else { return Ok(()) };
 
     let within = store.config.request_timeout();
     let keys = store.keys.script_keys.as_slice();
     let mut commands = pipe();
     commands.cmd("EVAL").arg(include_str!("scripts/barrier.lua")).arg(keys.len()).arg(keys);
 
-    match confirmation {
-        Confirmation::Replicas(required) => {
-            wait_for_replicas(connection, commands, required, within).await
-        }
-        Confirmation::Sync => wait_for_sync(connection, commands, within).await,
+    // Only the first wait sends the write, which then also counts for the second.
+    if awaits_sync {
+        wait_for_sync(connection, mem::take(&mut commands), within).await?;
     }
+    if replicas > 0 {
+        wait_for_replicas(connection, commands, replicas, within).await?;
+    }
+    Ok(())
 }
 
 async fn wait_for_sync(
@@ -83,7 +86,9 @@ async fn wait_for_replicas(
         failure
     })?;
 
-    let _barriers = replies.number()?;
+    if commands.len() > 1 {
+        let _barriers = replies.number()?;
+    }
     let count = replies.number()?;
     if count < i64::from(required) {
         return Err(Failure::Refused(format!(

@@ -24,7 +24,7 @@ use crate::{
     address::Servers,
     cluster::track_nodes,
     connect::Connection,
-    durability::{count_replicas, track_replicas},
+    durability::{assess, track_replicas},
     error::{read_error, write_error},
     quota,
     records::{claim, dumped, in_order, stored_record},
@@ -54,8 +54,8 @@ impl SessionRequests for Store {
     ) -> Result<(), StoreError> {
         let arguments = session_args(&shared.caller(link));
         connection.run(&REGISTER_CONNECTION, &shared.store.keys, arguments).await?;
-        // An operator may have lowered the number of replicas, because the session cannot continue with it.
-        count_replicas(&shared.store, connection).await?;
+        // The server may have other settings now, and an operator may have lowered the number of replicas.
+        assess(&shared.store, connection).await?;
         if shared.store.awaits_replicas() {
             renew_once(shared, connection, link).await?;
         }

@@ -54,6 +54,8 @@ scripts! {
     PROBE: "scripts/probe.lua",
     /// Reads or changes the number of replicas that writes wait for.
     REQUIRE_REPLICAS: "scripts/require_replicas.lua",
+    /// Checks whether the server has restarted since a member last saw it.
+    RECOGNIZE_SERVER: "scripts/recognize_server.lua",
     /// Starts a new store generation.
     SET_GENERATION: "scripts/members.lua" "scripts/set_generation.lua",
 }

@@ -54,6 +54,9 @@ pub struct Capabilities {
     pub compare_and_set: Guarantee,
     /// The consistency of claims (lease-backed locks).
     pub claims: Guarantee,
+    /// Whether a join that [needs durability](super::Join::needs_durability) can find that best-effort claims are linearizable.
+    /// A member with strict children is then refused only after that join.
+    pub join_decides_claims: bool,
     /// The largest value of a record, in bytes.
     pub max_value_bytes: usize,
     /// The maximum time from a member's crash until other members receive `MemberDown`.
@@ -104,6 +107,7 @@ impl Capabilities {
             accepts_loss: None,
             compare_and_set: Guarantee::None,
             claims: Guarantee::None,
+            join_decides_claims: false,
             max_value_bytes: 1024 * 1024 + 64 * 1024,
             detection,
             view_settle,

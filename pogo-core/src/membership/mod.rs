@@ -136,8 +136,8 @@ pub struct Join {
     pub within: Duration,
     /// The clock in which deadlines are given.
     pub clock: Arc<dyn Clock>,
-    /// Whether the member stores state, and its operator has not accepted a loss. The backend then waits until each write is
-    /// safe, or sets [`Capabilities::loss_risk`].
+    /// Whether the member stores state or needs claims, and its operator has not accepted their loss. The backend then waits
+    /// until each write is safe, or sets [`Capabilities::loss_risk`].
     pub needs_durability: bool,
 }
 

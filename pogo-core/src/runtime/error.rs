@@ -260,7 +260,7 @@ fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
     let remedy = if backend == "postgres" {
         "add `lossless=yes` to the URL if no failover of your database can lose a commit"
     } else {
-        "use etcd, or PostgreSQL with `lossless=yes`"
+        "use one Redis server with `appendfsync always` and no replica, or etcd, or PostgreSQL"
     };
     format!(
         "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: {remedy}, or \

@@ -78,7 +78,9 @@ async fn restart_waits_for_a_lease_that_outlasts_the_join_timeout(store: Store) 
 }
 
 on_each_store! {
-    etcd: "a member starts without any parameter", redis: default, postgres: default;
+    etcd: "a member starts without any parameter",
+    redis: "the join decides whether singletons need a parameter",
+    postgres: default;
     one_error_lists_all_missing_settings,
 }
 

@@ -15,7 +15,7 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Waits until a member that has just joined has read its peers' records, and shuts it down if one of them is too old.
+/// Waits until a member that has just joined has read its peers' records, and fails if one of them is too old.
 ///
 /// If the snapshot takes longer than `timeout`, the member stays. Its status then reports such peers.
 pub(super) async fn admit<B>(member: &Supervisor<B>, timeout: Duration) -> Result<(), StartError> {
@@ -33,7 +33,6 @@ pub(super) async fn admit<B>(member: &Supervisor<B>, timeout: Duration) -> Resul
         }
     }
 
-    member.shutdown().await;
     Err(error)
 }
 

@@ -2,6 +2,7 @@
 //!
 //! This code runs in the task that calls `start`, and launches the [driver](super::driver).
 
+mod admission;
 mod compatibility;
 mod durability;
 mod isolation;
@@ -22,12 +23,12 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
 
+use self::admission::Admission;
 use crate::{
     backend::{self, Backend, Backends, Naming, is_loss_accepted},
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
-    memory,
     node::{AllowList, Config, Consistency, RestartPolicy, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     runtime::{
@@ -47,7 +48,6 @@ use crate::{
         operations::{
             polled_list::{Configure, Poller},
             row_cost::RowCost,
-            shards,
         },
         primitives::clock::SystemClock,
     },
@@ -217,11 +217,8 @@ impl<B: Backends> Builder<B> {
     /// # Cancel safety
     /// Dropping the future stops everything that it started.
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
-        let plan = self.plan()?;
-        let role = plan.config.metadata.role();
-        let membership = Arc::clone(&plan.joiner.membership);
-        let backend = membership.name();
-        let Join { within: timeout, needs_durability, .. } = plan.joiner.join;
+        let (plan, admission) = self.plan_with_admission()?;
+        let (role, backend) = (admission.role, admission.membership.name());
 
         let member = match launch(plan).await {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
@@ -230,19 +227,7 @@ impl<B: Backends> Builder<B> {
             inner => Supervisor::new(Arc::new(inner?)),
         };
 
-        if role != Role::Voter {
-            non_voters::admit(&member, backend, timeout).await?;
-        }
-        if backend != memory::NAME {
-            compatibility::admit(&member, timeout).await?;
-        }
-        let checks = async {
-            if needs_durability {
-                durability::admit(&member.access(), &*membership).await?;
-            }
-            shards::admit(&member.over(), backend).await
-        };
-        if let Err(error) = checks.await {
+        if let Err(error) = admission.check(&member.over()).await {
             member.shutdown().await;
             return Err(error);
         }
@@ -612,7 +597,11 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    pub(super) fn plan(mut self) -> Result<Plan, StartError> {
+    pub(super) fn plan(self) -> Result<Plan, StartError> {
+        self.plan_with_admission().map(|(plan, _)| plan)
+    }
+
+    fn plan_with_admission(mut self) -> Result<(Plan, Admission), StartError> {
         let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
 
         self = self.complete_jobs()?;
@@ -627,29 +616,14 @@ impl<B: Backends> Builder<B> {
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
-        let needs_durability = kinds.have_state()
-            && !self.is_client
-            && !is_loss_accepted(&backend.membership.capabilities());
-        let requirements = self.requirements(&backend, &kinds, &sets, needs_durability);
+        let admission = self.admission(&backend, &kinds, &sets);
+        let requirements = self.requirements(&backend, &kinds, &sets, admission.protects_state);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
 
         let cluster = self.cluster_name(backend.cluster)?;
-        let name = match (&self.name, backend.name) {
-            (Some(name), _) => MemberName::new(name.as_str())?,
-            (None, Some(name)) => name,
-            (None, None) if self.is_client => MemberName::new(format!(
-                "{:.40}-client-{:08x}",
-                host_name(),
-                u32::from_le_bytes(random()?)
-            ))?,
-            (None, None) => MemberName::new(host_name())?,
-        };
-        let name = match backend.naming {
-            Naming::Exact => NameChoice::Exactly(name),
-            Naming::Suffixed => NameChoice::Suffixed(name),
-        };
+        let name = self.name_choice(backend.name, backend.naming)?;
 
         let clock = Arc::new(SystemClock::start_now());
         let boot = BootId::from_random(u128::from_le_bytes(random()?));
@@ -662,11 +636,11 @@ impl<B: Backends> Builder<B> {
             metadata: self.config.metadata.clone(),
             within: self.join_timeout,
             clock: Arc::<SystemClock>::clone(&clock),
-            needs_durability,
+            needs_durability: admission.protects_state || admission.checks_claims,
         };
 
         let joiner = Joiner { membership: backend.membership, join, seed };
-        Ok(Plan {
+        let plan = Plan {
             joiner,
             requirements,
             config: self.config,
@@ -676,6 +650,25 @@ impl<B: Backends> Builder<B> {
             clock,
             runtime,
             abort_past_deadline: self.abort_past_deadline,
+        };
+        Ok((plan, admission))
+    }
+
+    fn name_choice(
+        &self,
+        in_url: Option<MemberName>,
+        naming: Naming,
+    ) -> Result<NameChoice, StartError> {
+        let name = match (&self.name, in_url) {
+            (Some(name), _) => MemberName::new(name.as_str())?,
+            (None, Some(name)) => name,
+            (None, None) if self.is_client => client_name(&host_name())?,
+            (None, None) => MemberName::new(host_name())?,
+        };
+
+        Ok(match naming {
+            Naming::Exact => NameChoice::Exactly(name),
+            Naming::Suffixed => NameChoice::Suffixed(name),
         })
     }
 
@@ -803,6 +796,25 @@ impl<B: Backends> Builder<B> {
         }
     }
 
+    fn admission(&self, backend: &Backend, kinds: &Kinds, sets: &[Arc<DeclaredSet>]) -> Admission {
+        let capabilities = backend.membership.capabilities();
+        Admission {
+            membership: Arc::clone(&backend.membership),
+            role: self.config.metadata.role(),
+            timeout: self.join_timeout,
+            protects_state: kinds.have_state()
+                && !self.is_client
+                && !is_loss_accepted(&capabilities),
+            checks_claims: capabilities.join_decides_claims
+                && !self.config.accept_best_effort_claims
+                && self.needs_claims(sets),
+        }
+    }
+
+    fn needs_claims(&self, sets: &[Arc<DeclaredSet>]) -> bool {
+        self.modes(sets).any(|mode| matches!(mode, Exclusivity::Strict | Exclusivity::Singleton))
+    }
+
     fn requirements(
         &self,
         backend: &Backend,
@@ -811,7 +823,6 @@ impl<B: Backends> Builder<B> {
         needs_durability: bool,
     ) -> Requirements {
         let membership = &*backend.membership;
-        let needs_claim = |mode| matches!(mode, Exclusivity::Strict | Exclusivity::Singleton);
         let loss_risk = durability::check_loss_risk(membership).err().filter(|_| needs_durability);
         // Without a store, a name identifies a voter and its disk.
         let has_store = membership.capabilities().lease_ttl.is_some();
@@ -819,7 +830,7 @@ impl<B: Backends> Builder<B> {
         Requirements {
             unmet: self.check_exclusivity(membership, sets).err().or(loss_risk),
             may_change_name: has_store && self.name.is_none() && backend.name.is_none(),
-            needs_claims: self.modes(sets).any(needs_claim),
+            needs_claims: self.needs_claims(sets),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
             may_lose_rows: kinds.sharded().next().is_some()
                 && membership.capabilities().claims == Guarantee::BestEffort,
@@ -846,7 +857,10 @@ impl<B: Backends> Builder<B> {
         let claims = membership.capabilities().claims;
         let enough = match claims {
             Guarantee::Linearizable => true,
-            Guarantee::BestEffort => self.config.accept_best_effort_claims,
+            Guarantee::BestEffort => {
+                self.config.accept_best_effort_claims
+                    || membership.capabilities().join_decides_claims
+            }
             Guarantee::None => false,
         };
 
@@ -897,6 +911,11 @@ fn task_spec(kind: &str, arg: &(impl fmt::Display + Serialize)) -> Result<ChildS
         Ok(args) => Ok(ChildSpec::of_kind(id, kind, args)),
         Err(error) => Err(StartError::Child { id, source: error.into() }),
     }
+}
+
+/// Returns `base` with a random suffix.
+fn client_name(base: &str) -> Result<MemberName, StartError> {
+    Ok(MemberName::new(format!("{base:.40}-client-{:08x}", u32::from_le_bytes(random()?)))?)
 }
 
 fn positive(setting: &'static str, value: u32) -> Result<NonZeroU32, StartError> {

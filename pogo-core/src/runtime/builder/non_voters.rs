@@ -10,7 +10,7 @@ use crate::runtime::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until a member that has just joined knows its cluster, and shuts it down if it cannot stay.
+/// Waits until a member that has just joined knows its cluster, and fails if it cannot stay.
 pub(super) async fn admit<B>(
     member: &Supervisor<B>,
     backend: &'static str,
@@ -33,6 +33,5 @@ pub(super) async fn admit<B>(
     if has_cluster {
         return Ok(());
     }
-    member.shutdown().await;
     Err(StartError::NoCluster { backend, waited: timeout })
 }

@@ -1,0 +1,44 @@
+//! The checks that can refuse a member after it has joined. It takes no child until they have passed (R13).
+
+use std::{sync::Arc, time::Duration};
+
+use super::{compatibility, durability, non_voters};
+use crate::{
+    membership::{Guarantee, Membership, Role},
+    memory,
+    runtime::{error::StartError, handle::supervisor::Supervisor, operations::shards},
+};
+
+/// What a member needs from the cluster that it has joined.
+#[derive(Clone)]
+pub(super) struct Admission {
+    pub(super) membership: Arc<dyn Membership>,
+    pub(super) role: Role,
+    pub(super) timeout: Duration,
+    /// Whether the member stores state, and its operator has not accepted a loss.
+    pub(super) protects_state: bool,
+    /// Whether the member needs linearizable claims, and only the join shows whether the backend has them.
+    pub(super) checks_claims: bool,
+}
+
+impl Admission {
+    /// Returns the reason if `member` cannot stay. The caller must then shut it down.
+    pub(super) async fn check(&self, member: &Supervisor<()>) -> Result<(), StartError> {
+        let backend = self.membership.name();
+        if self.role != Role::Voter {
+            non_voters::admit(member, backend, self.timeout).await?;
+        }
+        if backend != memory::NAME {
+            compatibility::admit(member, self.timeout).await?;
+        }
+        if self.protects_state {
+            durability::admit(&member.access(), &*self.membership).await?;
+        }
+
+        let claims = self.membership.capabilities().claims;
+        if self.checks_claims && claims < Guarantee::Linearizable {
+            return Err(StartError::ClaimsTooWeak { backend, claims });
+        }
+        shards::admit(member, backend).await
+    }
+}
