@@ -48,7 +48,7 @@ fn with_singleton(url: &str) -> (Builder, mpsc::UnboundedReceiver<()>) {
             async move {
                 started.send(())?;
                 cx.stopping().await;
-                Ok(())
+                pogo::Exit::Ok(())
             }
         });
     (builder, starts)

@@ -13,6 +13,7 @@ mod memory;
 mod planned_changes;
 mod replicas;
 mod sentinel;
+mod shared_syncs;
 mod topologies;
 
 use std::{
