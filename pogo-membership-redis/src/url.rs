@@ -44,7 +44,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `verify=no` | Accepts any server certificate, which is insecure (`rediss`) |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
-/// | `accept_best_effort_claims=yes` | Allows strict children, although a failover of Redis can lose their claims |
+/// | `accept_best_effort_claims=yes` | Allows strict children on a server that has replicas or does not sync each write, although it can lose their claims |
 /// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. See [`RedisConfig::replicas`] for the default |
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
@@ -141,7 +141,7 @@ fn credentials(
     login: Login,
 ) -> Result<Option<Reloading<(String, String)>>, BackendError> {
     let user_parameter = url.take("user");
-    let file = url.take("password_file");
+    let file = url.take_path("password_file");
     let scheme = url.scheme();
     let Some(userinfo) = userinfo else {
         return login.or_as("default", PASSWORD).reloading(scheme, PASSWORD);

@@ -47,12 +47,16 @@ pub struct Capabilities {
     ///
     /// If it is set before or after the first join, a member that stores state refuses to start.
     pub loss_risk: Option<&'static str>,
-    /// Whether the operator accepts the loss of acknowledged writes, as with `accept_loss=yes` in a URL.
-    pub accepts_loss: bool,
+    /// Whether the operator accepts the loss of acknowledged writes, as with `accept_loss` in a URL. If this is `None`,
+    /// the variable `POGO_ACCEPT_LOSS` decides.
+    pub accepts_loss: Option<bool>,
     /// The consistency of conditional writes (`Expect::Absent` and `Expect::Exactly`).
     pub compare_and_set: Guarantee,
     /// The consistency of claims (lease-backed locks).
     pub claims: Guarantee,
+    /// Whether a join that [needs durability](super::Join::needs_durability) can find that best-effort claims are linearizable.
+    /// A member with strict children is then refused only after that join.
+    pub join_decides_claims: bool,
     /// The largest value of a record, in bytes.
     pub max_value_bytes: usize,
     /// The maximum time from a member's crash until other members receive `MemberDown`.
@@ -100,9 +104,10 @@ impl Capabilities {
         Self {
             durability: Durability::Members,
             loss_risk: None,
-            accepts_loss: false,
+            accepts_loss: None,
             compare_and_set: Guarantee::None,
             claims: Guarantee::None,
+            join_decides_claims: false,
             max_value_bytes: 1024 * 1024 + 64 * 1024,
             detection,
             view_settle,

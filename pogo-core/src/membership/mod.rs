@@ -99,6 +99,13 @@ pub trait Membership: Debug + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a pending `join` waits for the lease of another process that has its name.
+    ///
+    /// The supervisor then joins a second time, as a client with another name, so that its start need not wait.
+    fn is_join_waiting_for_lease(&self) -> bool {
+        false
+    }
+
     /// Joins the cluster. Returns once the first snapshot has been read.
     ///
     /// # Errors
@@ -141,8 +148,8 @@ pub struct Join {
     pub within: Duration,
     /// The clock in which deadlines are given.
     pub clock: Arc<dyn Clock>,
-    /// Whether the member stores state, and its operator has not accepted a loss. The backend then waits until each write is
-    /// safe, or sets [`Capabilities::loss_risk`].
+    /// Whether the member stores state or needs claims, and its operator has not accepted their loss. The backend then waits
+    /// until each write is safe, or sets [`Capabilities::loss_risk`].
     pub needs_durability: bool,
 }
 

@@ -138,6 +138,9 @@ pub enum StartError {
         /// The backend's name.
         backend: &'static str,
     },
+    /// SIGTERM or Ctrl-C arrived during the join. Only process 1 gets this error, because a signal ends any other process.
+    #[error("the process was asked to stop before it had joined the cluster")]
+    Interrupted,
     /// A client has found no member within `join_timeout`.
     #[error(
         "this client found no member via {backend} within {waited:?}: check that the members run, and that the URL, \
@@ -260,7 +263,7 @@ fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
     let remedy = if backend == "postgres" {
         "add `lossless=yes` to the URL if no failover of your database can lose a commit"
     } else {
-        "use etcd, or PostgreSQL with `lossless=yes`"
+        "use one Redis server with `appendfsync always` and no replica, or etcd, or PostgreSQL"
     };
     format!(
         "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: {remedy}, or \

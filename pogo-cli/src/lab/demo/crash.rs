@@ -143,7 +143,7 @@ impl Membership for Crashable {
     fn capabilities(&self) -> Capabilities {
         // The cluster ends with the demo, so it needs no durable backend.
         let mut capabilities = self.backend.capabilities();
-        capabilities.accepts_loss = true;
+        capabilities.accepts_loss = Some(true);
         capabilities
     }
 
@@ -161,6 +161,10 @@ impl Membership for Crashable {
 
     fn is_join_progressing(&self) -> bool {
         self.backend.is_join_progressing()
+    }
+
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.backend.is_join_waiting_for_lease()
     }
 
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
