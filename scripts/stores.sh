@@ -4,8 +4,9 @@
 set -euo pipefail
 
 POSTGRES_FILES=(
-    'usr/lib/postgresql/*/bin/'{postgres,initdb,psql,pg_dump,pg_basebackup}
-    'usr/lib/postgresql/*/lib/'{plpgsql,dict_snowball,libpqwalreceiver}.so
+    'usr/lib/postgresql/*/bin/'{postgres,initdb,psql,pg_dump,pg_basebackup,pg_receivewal,pg_recvlogical}
+    'usr/lib/postgresql/*/bin/'{pg_upgrade,pg_controldata,pg_ctl,pg_dumpall,pg_resetwal,pg_restore,vacuumdb}
+    'usr/lib/postgresql/*/lib/'{plpgsql,dict_snowball,libpqwalreceiver,test_decoding}.so
     usr/share/postgresql
     # sqlx sets the time zone of each connection to UTC.
     usr/share/zoneinfo
@@ -16,7 +17,7 @@ POSTGRES_FILES=(
 STORES=(
     "ETCD_IMAGE|pogo-etcd:local|quay.io/coreos/etcd:v3.5.21 gcr.io/etcd-development/etcd:v3.5.21|etcd-server etcd-client|usr/bin/etcd usr/bin/etcdctl"
     "REDIS_IMAGE|pogo-redis:local|docker.io/library/redis:7.2 public.ecr.aws/docker/library/redis:7.2|redis-server redis-tools|usr/bin/redis-server usr/bin/redis-cli"
-    "POSTGRES_IMAGE|pogo-postgres:local-2|docker.io/library/postgres:17 public.ecr.aws/docker/library/postgres:17|postgresql tzdata|${POSTGRES_FILES[*]}"
+    "POSTGRES_IMAGE|pogo-postgres:local-3|docker.io/library/postgres:17 public.ecr.aws/docker/library/postgres:17|postgresql tzdata|${POSTGRES_FILES[*]}"
 )
 # What a local image holds besides, for whoever looks into a container: a shell.
 SHELL_PACKAGE=busybox-static

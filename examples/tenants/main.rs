@@ -4,7 +4,7 @@
 //! ```text
 //! DB=postgres://shop@127.0.0.1/shop
 //! case $DB in *\?*) URL="$DB&" ;; *) URL="$DB?" ;; esac
-//! cargo run -p pogo-examples --features http,sqlx,postgres --example tenants -- "${URL}new=yes&lossless=yes&calls=auto" "$DB"
+//! cargo run -p pogo-examples --features http,sqlx,postgres --example tenants -- "${URL}new=yes&calls=auto" "$DB"
 //! psql "$DB" -c "INSERT INTO tenants VALUES ('acme'); INSERT INTO events VALUES ('acme', 1, 250)"
 //! curl 127.0.0.1:3000/tenants/acme
 //! ```

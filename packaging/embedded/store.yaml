@@ -5,8 +5,8 @@
 #     kubectl create secret generic tenants --from-literal=token="$(openssl rand -hex 24)" \
 #         --from-file=ca.pem --from-file=password=password.txt
 #
-# Before the first start, run the SQL that `pogo schema --cluster pogo` prints. Keep lossless=yes only if no failover of
-# your database loses a commit. For etcd or Redis, change the URL, and run `pogo init` once.
+# Before the first start, run the SQL that `pogo schema --cluster pogo` prints.
+# For etcd or Redis, change the URL, and run `pogo init` once.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,7 +58,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["postgres://tenants@postgres/tenants?sslmode=verify-full&sslrootcert=/run/pogo/ca.pem&password_file=/run/pogo/password&lossless=yes&calls=auto"]
+          args: ["postgres://tenants@postgres/tenants?sslmode=verify-full&sslrootcert=/run/pogo/ca.pem&password_file=/run/pogo/password&calls=auto"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN

@@ -3,7 +3,10 @@
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
-use pogo_core::{backend::Reloading, store::log_store::StoreError};
+use pogo_core::{
+    backend::{Reloading, Waiver},
+    store::log_store::StoreError,
+};
 use pogo_net::calls::CallsConfig;
 use tokio::time::timeout;
 
@@ -17,7 +20,7 @@ type PasswordFn = Box<dyn Fn() -> BoxFuture<'static, Result<String, String>> + S
 /// ```
 /// use pogo_membership_postgres::{PostgresConfig, PostgresMembership};
 ///
-/// let (config, _cluster) = PostgresConfig::from_url("postgres://shop@db-1,db-2/shop?lossless=yes")?;
+/// let (config, _cluster) = PostgresConfig::from_url("postgres://shop@db-1,db-2/shop")?;
 /// let backend = PostgresMembership::new(config.password("from a vault"));
 /// // Pass this to `Builder::membership` in an `Arc`.
 /// # Ok::<(), pogo_core::backend::BackendError>(())
@@ -88,6 +91,11 @@ impl PostgresConfig {
             .await
             .unwrap_or_else(|_late| Err(format!("no result within {within:?} (`connect_timeout`)")))
             .map_err(|why| unusable(format!("the password function failed: {why}")))
+    }
+
+    /// Returns whether the URL or the environment has the waiver for data loss.
+    pub(crate) fn is_loss_accepted(&self) -> bool {
+        self.accepts_loss || Waiver::Loss.is_given()
     }
 
     pub(crate) fn user(&self) -> String {

@@ -18,7 +18,9 @@ use crate::{
     error::{READ_ONLY, STANDBY, unusable},
     lane::Lane,
     rows::RowLanes,
+    schema::literal,
     store::Store,
+    timeline::{Timeline, TimelineGuard},
     values::{Argument, Reply, bigint, millis},
 };
 
@@ -26,6 +28,12 @@ use crate::{
 const MIN_VERSION: i32 = 14;
 /// How long an attempt runs alone before the next host is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
+
+/// The parts of `begin_v1` that a request without a procedure needs.
+const BEGIN_UPDATE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off; \
+    SET LOCAL lock_timeout = '2s'";
+const CHECK_REQUEST: &str = "SELECT pogo.check_request_v3({server})";
+const LOCK_SCOPE: &str = "SELECT FROM pogo.scopes WHERE id = {scope} FOR UPDATE";
 
 /// The lanes of a session.
 #[derive(Debug)]
@@ -45,6 +53,7 @@ pub(crate) struct Connection {
     /// Whether the feed is polling without waiting for notifications.
     pub(crate) is_feed_busy: watch::Sender<bool>,
     pub(crate) durability: Durability,
+    pub(crate) timeline: Timeline,
     /// The position of the host in the URL.
     pub(crate) index: usize,
 }
@@ -87,7 +96,7 @@ impl Connection {
         let scope: Option<i32> = reply.get("out_scope")?;
         store.has_attached.store(true, Ordering::Relaxed);
 
-        Ok(Self {
+        let connection = Self {
             writes: control.another(),
             reads: control.another(),
             feed: control.another(),
@@ -98,8 +107,14 @@ impl Connection {
             channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
             is_feed_busy: watch::Sender::new(false),
             durability: server.durability,
+            timeline: Timeline::default(),
             index,
-        })
+        };
+
+        if scope.is_some() {
+            TimelineGuard::new(store, &connection).inspect().await?;
+        }
+        Ok(connection)
     }
 
     /// Calls a procedure whose first arguments are the server and the scope.
@@ -125,6 +140,36 @@ impl Connection {
         let number = bigint((u64::from(Schema::VERSION) << 32) + caller.link.number);
         let leading: &[&dyn Argument] = &[&caller.generation, &session_id(caller.member), &number];
         self.call(lane, procedure, &[leading, arguments].concat()).await
+    }
+
+    /// Reads one row, with a query for which the schema has no procedure. The result is not confirmed.
+    ///
+    /// `query` omits the initial `SELECT`, and has `{scope}` in place of the scope's id.
+    pub(crate) async fn select(
+        &self,
+        lane: &Lane,
+        schema: &Schema,
+        query: &str,
+    ) -> Result<Reply, StoreError> {
+        lane.query(&self.expand(schema, &format!("{CHECK_REQUEST}, {query}"))).await
+    }
+
+    /// Like [`select`](Self::select), for statements that change rows. They run in one transaction, under the scope's lock.
+    ///
+    /// The transaction is a single message, so the server commits it before it waits for the client.
+    pub(crate) async fn update(
+        &self,
+        lane: &Lane,
+        schema: &Schema,
+        statements: &str,
+    ) -> Result<(), StoreError> {
+        let script = format!("{BEGIN_UPDATE}; {CHECK_REQUEST}; {LOCK_SCOPE};\n{statements}");
+        lane.run_script(&self.expand(schema, &script)).await.map(drop)
+    }
+
+    fn expand(&self, schema: &Schema, sql: &str) -> String {
+        let scope = self.scope.unwrap_or_default().to_string();
+        schema.expand(sql).replace("{scope}", &scope).replace("{server}", &literal(&self.server))
     }
 
     /// Sends a notification. A failure only delays the listeners until their next poll.

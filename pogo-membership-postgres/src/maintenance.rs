@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     LOG, connection::Connection, pacing::delay_notification, rows, server_clock::Reading,
-    store::Store, values::millis,
+    store::Store, timeline::TimelineGuard, values::millis,
 };
 
 const VACUUM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -21,8 +21,10 @@ const MAX_VACUUM_LAG: i64 = 1_000_000;
 
 /// Runs until the connection fails.
 pub(crate) async fn run(store: &Store, connection: &Connection) -> StoreError {
+    let guard = TimelineGuard::new(store, connection);
     tokio::select! {
         Err(failure) = maintain(store, connection) => failure,
+        Err(failure) = guard.watch() => failure,
         never = announce_changes(store, connection) => never,
         never = rows::purge_periodically(connection) => never,
         never = watch_vacuum(connection) => never,

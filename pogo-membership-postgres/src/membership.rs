@@ -22,14 +22,12 @@ use pogo_core::{
 use pogo_net::calls::Calls;
 
 use crate::{
-    Epoch, LOG, NAME, config::PostgresConfig, connection::Connection, rows::RowWitnesses,
-    store::Store,
+    Epoch, LOG, NAME, config::PostgresConfig, connection::Connection, durability::assess,
+    rows::RowWitnesses, store::Store,
 };
 
 /// A margin for expiring a lease on a busy machine, and for the next poll of the log.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
-const NO_FSYNC: &str =
-    "the server has `fsync = off`, so a crash of its machine can lose commits: set `fsync = on`";
 
 /// The PostgreSQL membership backend. See [`PostgresConfig`] for an example.
 #[derive(Debug)]
@@ -38,6 +36,8 @@ pub struct PostgresMembership {
     retained: RetainedStates,
     /// The durability of the server at the last join.
     durability: Mutex<Durability>,
+    /// Why the server at the last join can lose commits.
+    loss_risk: Mutex<Option<&'static str>>,
     calls: Calls,
     progress: JoinProgress,
     has_attached: Arc<AtomicBool>,
@@ -51,6 +51,7 @@ impl PostgresMembership {
             config: Arc::new(config),
             retained: RetainedStates::new(),
             durability: Mutex::new(Durability::Disk),
+            loss_risk: Mutex::new(None),
             calls: Calls::new(NAME),
             progress: JoinProgress::new(),
             has_attached: Arc::default(),
@@ -65,13 +66,14 @@ impl Membership for PostgresMembership {
         NAME
     }
 
-    /// Pogo cannot see how a service fails over, so the guarantees are best effort unless the URL has `lossless=yes`.
+    /// The guarantees are linearizable, unless a join has found a server that can lose commits.
     fn capabilities(&self) -> Capabilities {
-        let guarantee =
-            if self.config.is_lossless { Guarantee::Linearizable } else { Guarantee::BestEffort };
+        let loss_risk = *lock(&self.loss_risk);
+        let guarantee = loss_risk.map_or(Guarantee::Linearizable, |_| Guarantee::BestEffort);
+
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, guarantee, *lock(&self.durability));
-        capabilities.loss_risk = (capabilities.durability < Durability::Disk).then_some(NO_FSYNC);
+        capabilities.loss_risk = loss_risk;
         capabilities.accepts_loss = self.config.accepts_loss;
         capabilities.rows = true;
         capabilities.dumps = true;
@@ -82,7 +84,7 @@ impl Membership for PostgresMembership {
     }
 
     fn accepts_best_effort_claims(&self) -> bool {
-        self.config.accepts_best_effort_claims
+        self.config.accepts_best_effort_claims || self.config.is_loss_accepted()
     }
 
     fn is_join_progressing(&self) -> bool {
@@ -92,12 +94,7 @@ impl Membership for PostgresMembership {
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         let config = &self.config;
         let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));
-        let mut missing = missing_settings(epoch, config.calls.is_some()).await;
-
-        if !config.is_lossless && !config.accepts_lost_rows {
-            missing.push(MissingSetting::LosslessRows);
-        }
-        missing
+        missing_settings(epoch, config.calls.is_some()).await
     }
 
     async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
@@ -116,7 +113,9 @@ impl Membership for PostgresMembership {
         };
 
         let connection = Connection::open(&store, 0).await?;
+        let loss_risk = assess(&store, &connection).await.map_err(|failure| failure.error)?;
         *lock(&self.durability) = connection.durability;
+        *lock(&self.loss_risk) = loss_risk;
 
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await

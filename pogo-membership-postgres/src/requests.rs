@@ -21,6 +21,7 @@ use crate::{
     connection::Connection,
     holds, maintenance, reader, rows,
     store::Store,
+    timeline::TimelineGuard,
     values::{Argument, Reply, bigint, key_bytes},
 };
 
@@ -112,6 +113,11 @@ impl SessionRequests for Store {
 
     async fn has_space(_shared: &Shared, connection: &Connection) -> bool {
         connection.call(&connection.control, "probe_space_v1", &[]).await.is_ok()
+    }
+
+    fn check_failover(shared: &Shared) -> Result<(), MembershipError> {
+        let (connection, _) = shared.link.connection()?;
+        TimelineGuard::new(&shared.store, &connection).check()
     }
 
     async fn set_registration(

@@ -114,7 +114,7 @@ impl Schema {
     }
 
     /// Moves SQL for the schema `pogo` to this one, and fills in its placeholders.
-    fn expand(&self, sql: &str) -> String {
+    pub(crate) fn expand(&self, sql: &str) -> String {
         sql.replace("\"pogo\"", &format!("\"{self}\""))
             .replace("pogo.", &format!("\"{self}\"."))
             .replace("{tables}", TABLES)
@@ -167,7 +167,7 @@ impl Schema {
 }
 
 /// Quotes a string, so that it can end neither its literal nor the dollar quotes around it.
-fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     let escape = |byte: u8| {
         let is_plain = byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if is_plain { char::from(byte).to_string() } else { format!("\\x{byte:02x}") }

@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use pogo_core::{
-    id::{ClusterName, Incarnation, MemberName, Scope},
+    id::{ClusterName, Incarnation, MemberId, MemberName, Scope},
     membership::MembershipError,
     record::{Key, Record},
     store::{
@@ -35,6 +35,7 @@ use crate::{
     reader::{Reader, page},
     rows::{RowLimits, RowWitnesses},
     server_clock::ServerClock,
+    timeline::TimelineGuard,
     values::{Argument, bigint, millis},
     writes::WriteQueue,
 };
@@ -160,6 +161,14 @@ impl LogStore for Store {
             label: reply.get("label")?,
             lacks_witness: lacks_entry || lacks_rows,
         })
+    }
+
+    async fn confirm_writes(
+        &self,
+        connection: &Connection,
+        session: &MemberId,
+    ) -> Result<(), StoreError> {
+        TimelineGuard::new(self, connection).confirm(session).await
     }
 
     async fn read_record(

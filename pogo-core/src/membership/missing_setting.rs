@@ -14,8 +14,6 @@ pub enum MissingSetting {
     Epoch,
     /// The member has no listener, which calls between members need.
     Calls,
-    /// The store may lose rows in a failover, and the URL does not accept that. Sharded entities need one or the other.
-    LosslessRows,
 }
 
 impl fmt::Display for MissingSetting {
@@ -25,10 +23,6 @@ impl fmt::Display for MissingSetting {
             Self::Epoch => f.write_str(
                 "singletons and strict children need the store's fencing token epoch: if the store is new, add \
                  `new=yes` to the URL for the first start, and otherwise use `pogo epoch`",
-            ),
-            Self::LosslessRows => f.write_str(
-                "sharded entities lose writes if a failover of the database does: add `lossless=yes` to the URL if no \
-                 failover can lose a commit, or accept that risk with `accept_lost_rows=yes`",
             ),
             Self::Calls => {
                 f.write_str("calls to other members need a listener: add `calls=auto` to each member's URL")

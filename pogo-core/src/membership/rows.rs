@@ -92,6 +92,11 @@ pub enum RowRequest {
         /// A loss that the process has recorded in the store, and that the backend must forget.
         recorded: Option<Loss>,
     },
+    /// Returns [`RowResponse::Failover`].
+    Failover {
+        /// Whether to accept a [suspected](FailoverVerdict::Suspected) loss for all members. The response still reports it.
+        accept: bool,
+    },
 }
 
 /// The response to a [`RowRequest`].
@@ -122,6 +127,22 @@ pub enum RowResponse {
     Done,
     /// The loss that this process has detected and not recorded yet.
     Loss(Option<Loss>),
+    /// What is known of the store's failovers.
+    Failover(FailoverVerdict),
+}
+
+/// Whether the store's failovers have kept all acknowledged writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailoverVerdict {
+    /// There is evidence that they have, or an operator has accepted the loss.
+    Safe,
+    /// Members are still checking their writes. This ends within about one lease period.
+    Pending,
+    /// A failover may have lost writes.
+    Suspected {
+        /// Whether this member refuses to use states and to acquire claims. The waiver for data loss prevents that.
+        is_withholding: bool,
+    },
 }
 
 /// Evidence that the store has lost acknowledged writes. A restart, a lossless failover or a new epoch gives none.

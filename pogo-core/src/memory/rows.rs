@@ -8,7 +8,7 @@ use crate::{
     id::Kind,
     membership::{
         MembershipError,
-        rows::{CommitOutcome, RowCommit, RowRequest, RowResponse},
+        rows::{CommitOutcome, FailoverVerdict, RowCommit, RowRequest, RowResponse},
     },
     record::{Key, Record, Stage},
     time::{Now, Timestamp},
@@ -91,6 +91,7 @@ impl RowTable {
             }
             RowRequest::Page(query) => RowResponse::Page(self.page(query)),
             RowRequest::Loss { .. } => RowResponse::Loss(None),
+            RowRequest::Failover { .. } => RowResponse::Failover(FailoverVerdict::Safe),
             RowRequest::Purge => {
                 self.advance_epoch(now.mono);
                 self.purge();

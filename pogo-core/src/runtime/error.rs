@@ -127,6 +127,16 @@ pub enum StartError {
         /// The cause and its remedies.
         reason: &'static str,
     },
+    /// The member has a strict child, and an ordinary failure of its store would lose that child's lock.
+    #[error(
+        "this member has a singleton, a scheduled job or a strict child, but {reason}. To accept that it can run twice, add \
+         `accept_best_effort_claims=yes` to the URL"
+    )]
+    #[non_exhaustive]
+    MayLoseClaims {
+        /// The cause and its remedies.
+        reason: &'static str,
+    },
     /// The member stores state, and the store has neither an epoch nor a child. It is new, or it has lost its data.
     #[error(
         "this member stores state, but {backend} has no data for this cluster. If the cluster is new, run \
@@ -257,14 +267,9 @@ fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
         );
     }
 
-    let remedy = if backend == "postgres" {
-        "add `lossless=yes` to the URL if no failover of your database can lose a commit"
-    } else {
-        "use etcd, or PostgreSQL with `lossless=yes`"
-    };
     format!(
-        "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: {remedy}, or \
-         accept that risk with `accept_best_effort_claims=yes`"
+        "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: use etcd or \
+         PostgreSQL, or accept that risk with `accept_best_effort_claims=yes`"
     )
 }
 

@@ -26,13 +26,14 @@ impl UnrecordedLoss {
             return Some(Ok(RowResponse::Loss(self.0)));
         }
 
-        // The process needs the first three to record the loss. Due rows are only a hint.
+        // The process needs the first three to record the loss. Due rows are only a hint, and the last request uses no rows.
         let is_allowed = matches!(
             request,
             RowRequest::Homes(_)
                 | RowRequest::Census(_)
                 | RowRequest::Close(_)
                 | RowRequest::Due(_)
+                | RowRequest::Failover { .. }
         );
         self.0.filter(|_| !is_allowed).map(|_| {
             let reason = "the store has lost data, and this member has not recorded that yet";

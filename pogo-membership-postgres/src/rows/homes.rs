@@ -12,7 +12,6 @@ use pogo_core::{
 };
 
 use crate::{
-    NAME,
     error::broken,
     requests::{Shared, request},
     values::{Reply, column},
@@ -23,18 +22,6 @@ pub(super) async fn decide(
     shared: &Shared,
     wishes: &[Home],
 ) -> Result<RowResponse, MembershipError> {
-    let config = &shared.store.config;
-    if let Some(Home { kind, .. }) = wishes.first()
-        && !config.is_lossless
-        && !config.accepts_lost_rows
-    {
-        let reason = format!(
-            "the sharded kind {kind:?} needs a server whose failovers lose no commit, because members cannot repair lost \
-             rows: declare that with `lossless=yes` in the URL, or accept such losses with `accept_lost_rows=yes`"
-        );
-        return Err(MembershipError::Misconfigured { backend: NAME, reason });
-    }
-
     let kinds = column(wishes, |home| home.kind.as_str());
     let shards = column(wishes, |home| i64::from(home.shards.get()));
     let intent = if wishes.is_empty() { Intent::Read } else { Intent::Write };

@@ -28,6 +28,7 @@ use crate::{
     connection::Connection,
     lane::Lane,
     requests::Shared,
+    timeline::TimelineGuard,
     values::{Argument, Reply},
 };
 
@@ -120,6 +121,12 @@ pub(crate) async fn execute(
         RowRequest::RemoveHome(kind) => return homes::remove(shared, kind).await,
         // The session answers this itself.
         RowRequest::Loss { .. } => return Ok(RowResponse::Loss(None)),
+        RowRequest::Failover { accept } => {
+            let intent = if *accept { Intent::Write } else { Intent::Read };
+            let verdict = TimelineGuard::new(&shared.store, &connection).report(*accept).await;
+            let failed = |failure| shared.failed(link, failure, intent);
+            return verdict.map(RowResponse::Failover).map_err(failed);
+        }
         RowRequest::Load { ids, confirm } => {
             (Intent::Read, session.load(ids, *confirm, None).await)
         }

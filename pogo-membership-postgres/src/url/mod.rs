@@ -40,10 +40,10 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `cluster=NAME` | Cluster name. Defaults to `pogo` |
 /// | `schema=NAME` | The [`Schema`]. Defaults to `pogo`. If `options` sets a `search_path`, either this or `cluster` is required |
 /// | `new=yes` | Creates a missing schema, and initializes the fencing token epoch (first start only) |
-/// | `lossless=yes` | Declares that no failover loses a commit, which makes claims linearizable |
-/// | `accept_best_effort_claims=yes` | Allows strict children without `lossless=yes` |
-/// | `accept_lost_rows=yes` | Allows sharded kinds without `lossless=yes`. They keep running after a failover that loses writes, and the status reports the loss |
-/// | `accept_loss=yes` | Lifts the refusals that protect stored state |
+/// | `lossless=yes` | Allows a server with asynchronous standbys, by declaring that none is ever promoted. Members still check each failover |
+/// | `accept_best_effort_claims=yes` | Allows strict children on a server that can lose commits, if the member stores no state |
+/// | `accept_lost_rows=yes` | Keeps sharded kinds open after a known loss of their latest writes. The status reports the loss |
+/// | `accept_loss=yes` | Allows a server that can lose commits. Members then only report a failover that may have lost some |
 /// | `ttl=15s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `password_file=FILE` | A file with only the password. Defaults to the password before `@`, then `POGO_POSTGRES_PASSWORD`, then `PGPASSWORD` |
 /// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. The mode defaults to `verify-full` with `sslrootcert`, to `require` with only `sslcert`, and otherwise to `prefer`. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
@@ -365,9 +365,9 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_linearizable_only_if_failovers_are_declared_lossless() {
+    fn claims_are_linearizable_without_a_declaration() {
         let claims = |url| PostgresOnly::open(url).unwrap().membership.capabilities().claims;
-        assert_eq!(claims("postgres://u@a"), Guarantee::BestEffort);
+        assert_eq!(claims("postgres://u@a"), Guarantee::Linearizable);
         assert_eq!(claims("postgres://u@a?lossless=yes"), Guarantee::Linearizable);
     }
 

@@ -29,21 +29,16 @@ async fn one_error_lists_all_missing_settings(store: Store) {
     };
 
     let error = singletons(bare).kind(Wallet::kind(())).start().await.unwrap_err().to_string();
-    for setting in ["lossless=yes", "accept_best_effort_claims=yes", "new=yes", "calls=auto"] {
+    for setting in ["new=yes", "calls=auto"] {
         assert_eq!(error.matches(setting).count(), 1, "{setting}: {error}");
     }
 
-    // An application without entities needs no port.
-    let error = singletons(&format!("{bare}?new=yes")).start().await.unwrap_err();
-    assert!(matches!(error, StartError::ClaimsTooWeak { .. }), "{error}");
+    if store == Store::Redis {
+        assert_eq!(error.matches("accept_best_effort_claims=yes").count(), 1, "{error}");
 
-    if store == Store::Postgres {
-        let builder = singletons(&format!("{bare}?lossless=yes")).kind(Wallet::kind(()));
-        let error = builder.start().await.unwrap_err();
-        assert!(
-            matches!(&error, StartError::MissingSettings { problems, .. } if problems.len() == 2),
-            "{error}"
-        );
+        // An application without entities needs no port.
+        let error = singletons(&format!("{bare}?new=yes")).start().await.unwrap_err();
+        assert!(matches!(error, StartError::ClaimsTooWeak { .. }), "{error}");
     }
 
     started(singletons(&complete).kind(Wallet::kind(()))).await.shutdown().await;

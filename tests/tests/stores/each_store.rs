@@ -112,7 +112,7 @@ impl Store {
                 format!("redis://{hosts}/{cluster}?new=yes&accept_best_effort_claims=yes")
             }
             Self::Postgres => {
-                format!("postgres://shop@{hosts}/shop?new=yes&lossless=yes&cluster={cluster}")
+                format!("postgres://shop@{hosts}/shop?new=yes&cluster={cluster}")
             }
         };
 

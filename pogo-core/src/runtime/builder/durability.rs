@@ -1,7 +1,7 @@
 //! Keeps a member that stores state from starting where that state would be lost, or may already have been.
 
 use crate::{
-    membership::{Membership, MembershipError},
+    membership::{Guarantee, Membership, MembershipError},
     runtime::{
         error::StartError,
         handle::access::{Access, AccessError},
@@ -12,6 +12,13 @@ use crate::{
 pub(super) fn check_loss_risk(membership: &dyn Membership) -> Result<(), StartError> {
     let risk = membership.capabilities().loss_risk;
     risk.map_or(Ok(()), |reason| Err(StartError::MayLoseState { reason }))
+}
+
+/// Fails if the join has shown that the store can lose the claims of strict children.
+pub(super) fn check_claims(membership: &dyn Membership) -> Result<(), StartError> {
+    let capabilities = membership.capabilities();
+    let risk = capabilities.loss_risk.filter(|_| capabilities.claims == Guarantee::BestEffort);
+    risk.map_or(Ok(()), |reason| Err(StartError::MayLoseClaims { reason }))
 }
 
 /// Checks the backend of a member that has just joined, and has not written yet.

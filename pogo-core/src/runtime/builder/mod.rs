@@ -222,6 +222,8 @@ impl<B: Backends> Builder<B> {
         let membership = Arc::clone(&plan.joiner.membership);
         let backend = membership.name();
         let Join { within: timeout, needs_durability, .. } = plan.joiner.join;
+        let needs_safe_claims =
+            plan.requirements.needs_claims && !plan.config.accept_best_effort_claims;
 
         let member = match launch(plan).await {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
@@ -239,6 +241,9 @@ impl<B: Backends> Builder<B> {
         let checks = async {
             if needs_durability {
                 durability::admit(&member.access(), &*membership).await?;
+            }
+            if needs_safe_claims {
+                durability::check_claims(&*membership)?;
             }
             shards::admit(&member.over(), backend).await
         };
@@ -630,7 +635,7 @@ impl<B: Backends> Builder<B> {
         let needs_durability = kinds.have_state()
             && !self.is_client
             && !is_loss_accepted(&backend.membership.capabilities());
-        let requirements = self.requirements(&backend, &kinds, &sets, needs_durability);
+        let requirements = self.requirements(&backend, &sets, needs_durability);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -806,7 +811,6 @@ impl<B: Backends> Builder<B> {
     fn requirements(
         &self,
         backend: &Backend,
-        kinds: &Kinds,
         sets: &[Arc<DeclaredSet>],
         needs_durability: bool,
     ) -> Requirements {
@@ -821,8 +825,6 @@ impl<B: Backends> Builder<B> {
             may_change_name: has_store && self.name.is_none() && backend.name.is_none(),
             needs_claims: self.modes(sets).any(needs_claim),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
-            may_lose_rows: kinds.sharded().next().is_some()
-                && membership.capabilities().claims == Guarantee::BestEffort,
         }
     }
 

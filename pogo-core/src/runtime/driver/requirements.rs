@@ -11,15 +11,12 @@ use crate::{
 
 /// What the application needs from its backend.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "the requirements are independent")]
 pub(in crate::runtime) struct Requirements {
     /// The result of comparing the application with the backend's capabilities.
     pub(in crate::runtime) unmet: Option<StartError>,
     pub(in crate::runtime) needs_claims: bool,
     /// A member that lacks only a listener still starts, because it may remain alone.
     pub(in crate::runtime) needs_calls: bool,
-    /// Whether the application has sharded entities, and the store may lose writes in a failover.
-    pub(in crate::runtime) may_lose_rows: bool,
     /// Whether the member has only a default name, which it gives up if a live member has it.
     pub(in crate::runtime) may_change_name: bool,
 }
@@ -30,16 +27,6 @@ impl Requirements {
         if let Some(error) = self.unmet.take() {
             let missing = self.missing(joiner).await;
             return Err(list(Some(error.to_string()), &missing, joiner).unwrap_or(error));
-        }
-
-        // The store refuses sharded entities only after the join, and then names no other setting.
-        if self.may_lose_rows {
-            let missing = self.missing(joiner).await;
-            if missing.iter().any(|setting| matches!(setting, MissingSetting::LosslessRows))
-                && let Some(error) = list(None, &missing, joiner)
-            {
-                return Err(error);
-            }
         }
 
         let mut result = joiner.first().await;
@@ -75,7 +62,6 @@ impl Requirements {
             MissingSetting::Join(_) => true,
             MissingSetting::Epoch => self.needs_claims,
             MissingSetting::Calls => self.needs_calls,
-            MissingSetting::LosslessRows => self.may_lose_rows,
         }
     }
 }

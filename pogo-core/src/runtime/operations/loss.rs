@@ -1,4 +1,5 @@
 //! Records a known loss of data, and keeps sharded kinds closed until an operator restores them or accepts it (R51).
+//! Also reports and accepts the loss that the backend suspects after a failover.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -15,7 +16,7 @@ use super::{
 use crate::{
     LOG,
     id::Kind,
-    membership::rows::{Loss, RowRequest, RowResponse},
+    membership::rows::{FailoverVerdict, Loss, RowRequest, RowResponse},
     mutant::is_mutated,
     record::{Key, Record, Stamp},
     runtime::handle::{
@@ -27,6 +28,8 @@ use crate::{
 
 /// The record names this many of the latest losses.
 const REMEMBERED_LOSSES: usize = 16;
+/// Takes the place of the kind in a loss that can affect every child.
+const WHOLE_STORE: &str = "@store";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What a loss means for the entities of one kind.
@@ -41,6 +44,12 @@ pub(super) enum Consequence {
     Incomplete,
     /// They run, but an operator can no longer choose a fork.
     LostForks,
+    /// A failover may have lost writes, so this member uses no state and acquires no claim.
+    #[serde(skip)]
+    Withheld,
+    /// A failover may have lost writes, but this member has the waiver.
+    #[serde(skip)]
+    Suspected,
     /// They run with what the store has kept.
     #[serde(other)]
     RolledBack,
@@ -97,14 +106,22 @@ pub struct DataLoss {
 }
 
 impl DataLoss {
-    /// Returns the kind.
+    /// Describes a suspected loss, if the verdict has one.
+    fn of_failover(verdict: FailoverVerdict) -> Option<Self> {
+        let FailoverVerdict::Suspected { is_withholding } = verdict else { return None };
+        let consequence =
+            if is_withholding { Consequence::Withheld } else { Consequence::Suspected };
+        Some(Self { kind: Kind::new(WHOLE_STORE).ok()?, consequence })
+    }
+
+    /// Returns the kind. It is `@store` for a failover that may have lost writes of any kind.
     pub const fn kind(&self) -> &Kind {
         &self.kind
     }
 
     /// Returns whether the loss keeps the kind's entities from running.
     pub fn is_closed(&self) -> bool {
-        self.consequence == Consequence::Closed
+        matches!(self.consequence, Consequence::Closed | Consequence::Withheld)
     }
 }
 
@@ -114,6 +131,14 @@ impl fmt::Display for DataLoss {
             Consequence::Closed => {
                 "the store has lost data, so its entities do not run; restore them with `pogo snapshot restore FILE`, or \
                  continue with what is left"
+            }
+            Consequence::Withheld => {
+                "the database has failed over without synchronous replication and may have lost acknowledged writes, so \
+                 entities and singletons wait; keep the members running, and continue with what is left"
+            }
+            Consequence::Suspected => {
+                "the database has failed over without synchronous replication and may have lost acknowledged writes; check \
+                 rules such as totals, and then acknowledge the loss"
             }
             Consequence::RolledBack => {
                 "the store has lost recent writes, so a message can be lost or applied twice; check rules such as totals, \
@@ -140,7 +165,8 @@ impl fmt::Display for DataLoss {
 impl<B> Supervisor<B> {
     /// Returns the kinds that are affected by a loss of data in the store, until it is repaired or [accepted](Self::accept_loss).
     ///
-    /// Only a member that was running before a loss can detect it. It then records the loss for all members.
+    /// Only a member that was running before a loss can detect it. It then records the loss for all members. On PostgreSQL,
+    /// every member also reports a failover for which there is no evidence that it has kept all writes.
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped or is disconnected, or if a request fails.
@@ -154,7 +180,10 @@ impl<B> Supervisor<B> {
 
         let stored = member.get_records(vec![Key::new(LOSS_KEY)]).await?.pop().flatten();
         let kinds = LossRecord::decode(stored.as_ref()).kinds.into_iter();
-        Ok(kinds.map(|(kind, consequence)| DataLoss { kind, consequence }).collect())
+        let known = kinds.map(|(kind, consequence)| DataLoss { kind, consequence });
+
+        let suspected = DataLoss::of_failover(failover_verdict(member).await?);
+        Ok(suspected.into_iter().chain(known).collect())
     }
 
     /// Accepts the [reported losses](Self::data_losses), and returns their kinds. Closed kinds run again with the rows that
@@ -173,8 +202,24 @@ impl<B> Supervisor<B> {
         if self.unfinished_restore().await?.is_none() {
             open_kinds(member).await?;
         }
-        Ok(before.kinds.into_keys().collect())
+
+        let suspected =
+            DataLoss::of_failover(member.retrying(|| ask_failover(member, true)).await?);
+        Ok(suspected.map(|loss| loss.kind).into_iter().chain(before.kinds.into_keys()).collect())
     }
+}
+
+pub(super) async fn failover_verdict(member: &Access) -> Result<FailoverVerdict, AccessError> {
+    ask_failover(member, false).await
+}
+
+async fn ask_failover(member: &Access, accept: bool) -> Result<FailoverVerdict, AccessError> {
+    if !member.homes().has_rows() {
+        return Ok(FailoverVerdict::Safe);
+    }
+
+    let response = member.ask_rows(RowRequest::Failover { accept }).await?;
+    if let RowResponse::Failover(verdict) = response { Ok(verdict) } else { Err(mismatch()) }
 }
 
 /// Records the loss that this process has detected, if any. Until then, its backend refuses to serve rows.

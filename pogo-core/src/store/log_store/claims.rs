@@ -33,6 +33,7 @@ impl<S: SessionRequests> Claims for Handle<S> {
         let mut outcomes = Vec::with_capacity(keys.len());
         let limit = &self.shared.limits.claims;
         for keys in keys.chunks(limit.get().items) {
+            S::check_failover(&self.shared)?;
             let acquire = confirmed(&self.shared, S::acquire(&self.shared, keys));
 
             for claim in limit.measure(BatchSize::items(keys.len()), acquire).await? {

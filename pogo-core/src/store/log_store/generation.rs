@@ -16,7 +16,7 @@ use super::{
     holds::is_hold_intact,
 };
 use crate::{
-    id::{BootId, ClusterName, Scope},
+    id::{BootId, ClusterName, MemberId, Scope},
     membership::{Join, MembershipError, rows::Loss},
     mutant::is_mutated,
     store::{
@@ -33,6 +33,8 @@ const NO_CLUSTER_ID: u64 = 0;
 #[derive(Debug, Clone, Default)]
 pub(super) struct RetainedState {
     pub(super) known: KnownState,
+    /// The latest session.
+    pub(super) session: Option<MemberId>,
     /// The label of the latest log entry received.
     pub(super) label: Option<String>,
     pub(super) loss: UnrecordedLoss,
@@ -165,6 +167,8 @@ pub(super) async fn enter<S: LogStore>(
         if rolled_back {
             let seal = store.read_record(connection, &Seal::key()).await.map_err(read_error)?;
             memory.history.check_rejoin(seal.as_ref().and_then(Seal::read).as_ref())?;
+        } else if let Some(session) = &memory.session {
+            store.confirm_writes(connection, session).await.map_err(read_error)?;
         }
 
         let Some(next) = known.next(generation, is_older, first) else {

@@ -92,6 +92,15 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
         known: &KnownState,
     ) -> Result<Evidence, StoreError>;
 
+    /// Notes that the server has every write of `session`, which is the previous one of a process that joins again (R51).
+    async fn confirm_writes(
+        &self,
+        _connection: &Self::Connection,
+        _session: &MemberId,
+    ) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Reads one shared record, before the member has a session.
     async fn read_record(
         &self,
@@ -225,6 +234,11 @@ pub trait SessionRequests: LogStore {
 
     /// Fails if a read that has just returned may have come from a former primary.
     fn check_read(_shared: &Shared<Self>) -> Result<(), MembershipError> {
+        Ok(())
+    }
+
+    /// Fails while states, rows and claims are withheld, because a failover may have lost writes (R51).
+    fn check_failover(_shared: &Shared<Self>) -> Result<(), MembershipError> {
         Ok(())
     }
 

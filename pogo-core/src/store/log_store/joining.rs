@@ -266,6 +266,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let mut memory = lock(&self.memory);
         memory.known.record_join(&self.entered, me.incarnation, revision, witnesses);
         memory.label.clone_from(&snapshot.label);
+        memory.session = Some(me.clone());
 
         let seal = snapshot.records.shared.get(&Seal::key()).and_then(Seal::read_from_feed);
         let now = self.join.clock.now().wall;

@@ -9,7 +9,7 @@ use super::{
     SessionRequests, Shared, dump, generation::confirmed, limits::MAX_RECORDS, session::Handle,
 };
 use crate::{
-    history::is_completion,
+    history::{is_completion, is_state_key},
     membership::{
         DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords, rows::Rows,
     },
@@ -55,25 +55,35 @@ impl<S: SessionRequests> Table for Shared<S> {
 }
 
 impl<S: SessionRequests> Handle<S> {
-    /// Writes only the removals in a batch that a full store has rejected, so that other writes
-    /// cannot block a stop. Returns `None` if nothing was written.
-    async fn put_removals(&self, batch: &[Put]) -> Option<Vec<PutOutcome>> {
-        let removals: Vec<Put> =
-            batch.iter().filter(|put| is_removal(&put.record)).cloned().collect();
-        if removals.is_empty() {
+    /// Writes the allowed part of a rejected batch, so that the other writes cannot block it.
+    /// Returns `None` if nothing was written.
+    async fn put_part(
+        &self,
+        batch: &[Put],
+        is_allowed: fn(&Put) -> bool,
+    ) -> Option<Vec<PutOutcome>> {
+        let allowed: Vec<Put> = batch.iter().filter(|put| is_allowed(put)).cloned().collect();
+        if allowed.is_empty() {
             return None;
         }
 
-        let outcomes = match put(&*self.shared, &removals).await {
+        let outcomes = match put(&*self.shared, &allowed).await {
             Ok(outcomes) => outcomes,
             Err(MembershipError::Ambiguous { .. }) => Vec::new(),
             Err(_) => return None,
         };
 
         let mut outcomes = outcomes.into_iter();
-        let known =
-            batch.iter().map(|put| if is_removal(&put.record) { outcomes.next() } else { None });
+        let known = batch.iter().map(|put| if is_allowed(put) { outcomes.next() } else { None });
         Some(known.map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
+    }
+
+    /// Fails if a read of `keys` that has just returned must not be used.
+    fn check_read(&self, keys: &[Key]) -> Result<(), MembershipError> {
+        if keys.iter().any(is_state_key) {
+            S::check_failover(&self.shared)?;
+        }
+        S::check_read(&self.shared)
     }
 
     /// Deletes the records that still have the given stamps, and returns those that remain (R19).
@@ -107,8 +117,16 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
         check_size(batch.iter().filter_map(|put| put.record.value.as_ref()))?;
 
         let write = async {
+            if batch.iter().any(|put| is_state_key(&put.key))
+                && let Err(error) = S::check_failover(&self.shared)
+            {
+                return self.put_part(&batch, |put| !is_state_key(&put.key)).await.ok_or(error);
+            }
+
             match put(&*self.shared, &batch).await {
-                Err(error) if self.shared.is_full() => self.put_removals(&batch).await.ok_or(error),
+                Err(error) if self.shared.is_full() => {
+                    self.put_part(&batch, |put| is_removal(&put.record)).await.ok_or(error)
+                }
                 result => result,
             }
         };
@@ -117,7 +135,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         let records = self.shared.read(keys).await?;
-        S::check_read(&self.shared)?;
+        self.check_read(keys)?;
         Ok(records.into_iter().map(|stored| stored.record).collect())
     }
 
@@ -125,7 +143,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
         let batches: Vec<_> =
             keys.chunks(MAX_RECORDS.items).map(|chunk| S::stamps(&self.shared, chunk)).collect();
         let stamps = try_join_all(batches).await?.concat();
-        S::check_read(&self.shared)?;
+        self.check_read(keys)?;
         Ok(stamps)
     }
 

@@ -15,9 +15,25 @@ use crate::{
 impl<S: SessionRequests> Rows for Handle<S> {
     async fn execute(&self, request: RowRequest) -> Result<RowResponse, MembershipError> {
         let intercepted = lock(&self.shared.memory).loss.intercept(S::NAME, &request);
-        match intercepted {
-            Some(response) => response,
-            None => S::rows(&self.shared, request).await,
+        if let Some(response) = intercepted {
+            return response;
         }
+
+        if serves_entities(&request) {
+            S::check_failover(&self.shared)?;
+        }
+        S::rows(&self.shared, request).await
     }
+}
+
+/// The status and the record of a loss need only the other requests.
+const fn serves_entities(request: &RowRequest) -> bool {
+    matches!(
+        request,
+        RowRequest::Load { .. }
+            | RowRequest::Seize(..)
+            | RowRequest::Commit(_)
+            | RowRequest::TryCommit { .. }
+            | RowRequest::Import(_)
+    )
 }

@@ -70,7 +70,7 @@ async fn member_repairs_what_an_asynchronous_failover_has_lost() {
     const WALLETS: &str = "SELECT name, state -> 'cents' FROM pogo.entities ORDER BY name";
     let [primary, standby] = PostgresServer::start_with_standby("").await;
     let url = format!(
-        "postgres://shop@{},{}/shop?new=yes&ttl=4s",
+        "postgres://shop@{},{}/shop?new=yes&ttl=4s&accept_loss=yes",
         primary.endpoint(),
         standby.endpoint()
     );

@@ -5,6 +5,7 @@ mod administration;
 mod batches;
 mod confirmation;
 mod conformance;
+mod durability;
 mod failover;
 pub(crate) mod fixture;
 mod leases;
@@ -38,7 +39,7 @@ const CLUSTER: &str = "pogo";
 
 /// Returns the URL of a new store at `hosts`, with further parameters.
 fn url(hosts: &str, query: &str) -> String {
-    format!("postgres://shop@{hosts}/shop?new=yes&lossless=yes&{query}")
+    format!("postgres://shop@{hosts}/shop?new=yes&{query}")
 }
 
 /// Creates an independent backend, as a separate process would.

@@ -13,7 +13,7 @@ use pogo_membership_postgres::Schema;
 use tokio_postgres::Client;
 
 use super::{
-    CLUSTER, MANUAL, PostgresServer, backend,
+    MANUAL, PostgresServer,
     confirmation::lose_standby,
     create,
     migrations::start_with_first_version,
@@ -229,18 +229,6 @@ async fn rows_work_through_a_pooler_after_an_upgrade_without_a_new_grant() {
     execute(&member, RowRequest::Purge).await.unwrap();
 
     assert_eq!(server.sql(IDS).await, ADA);
-}
-
-#[tokio::test]
-async fn server_that_may_lose_rows_needs_consent() {
-    let server = PostgresServer::start().await;
-    let join = async |name, query| {
-        let url = server.url("ttl=600s").replace("lossless=yes", query);
-        Member::join(&backend(&url), CLUSTER, name).await
-    };
-
-    shard(&join("consenting", "accept_lost_rows=yes").await).await.unwrap();
-    assert_cannot_shard(&join("other", "lossless=no").await, "`accept_lost_rows=yes`").await;
 }
 
 #[tokio::test]

@@ -34,19 +34,29 @@ const ROLES: &str = "CREATE ROLE shop LOGIN; CREATE ROLE guarded LOGIN PASSWORD 
     ALTER ROLE shop SET default_transaction_isolation = serializable; ALTER ROLE shop SET synchronous_commit = off; \
     ALTER ROLE shop SET client_min_messages = error; ALTER ROLE shop SET search_path = ''; \
     ALTER ROLE postgres SET synchronous_commit = local";
-/// Replaces the data with the archive `next.tar` if there is one, and starts the server.
+/// Starts the server. First replaces its data with the archive `next.tar`, or upgrades it if there is a file `upgrade`.
+/// The machine outlasts a clean shutdown, so that it ends in the same way after every test.
 const START: &str = r#"
 set -e
 cd "${0%/*}"
 umask 077
 if [ -f next.tar ]; then rm -rf data; mkdir data; tar -xf next.tar -C data; rm next.tar; fi
+if [ -f upgrade ]; then mv data old; fi
 [ -d data ] || initdb -D data -U postgres -A trust -E UTF8 --no-locale --no-sync --wal-segsize=1
+if [ -f upgrade ]; then
+    cp data/pg_hba.conf old
+    bin=$(dirname "$(readlink -f "$(command -v postgres)")")
+    "$bin/pg_upgrade" -U postgres -b "$bin" -B "$bin" -d old -D data
+    rm -r upgrade old
+fi
 cp postgresql.conf pg_hba.conf data
 for file in server.crt server.key standby.signal; do
     if [ -f $file ]; then cat $file >data/$file; rm $file; fi
 done
-rm -f data/postmaster.pid
-exec postgres -D data
+rm -f data/postmaster.pid stopped
+postgres -D data
+touch stopped
+exec sleep 3600
 "#;
 
 /// A server with the database `shop`. Its client address stays stable across restarts.
@@ -189,6 +199,28 @@ impl PostgresServer {
         self.front.break_connections();
     }
 
+    /// Stops the server with a fast shutdown, which sends all commits to the standby.
+    pub(super) async fn shut_down(&self) {
+        // The shutdown can end this connection before the reply.
+        drop(
+            self.try_sql("COPY (SELECT) TO PROGRAM 'kill -INT $(head -n 1 postmaster.pid)'").await,
+        );
+
+        let marker = self.machine.dir().join("stopped");
+        eventually_every(POLL, "PostgreSQL has stopped", READY_WITHIN, || async {
+            marker.exists().then_some(()).ok_or(())
+        })
+        .await;
+        self.kill().await;
+    }
+
+    /// Moves the data to a new directory with `pg_upgrade`.
+    pub(super) async fn upgrade(&self) {
+        self.shut_down().await;
+        self.machine.write("upgrade", b"");
+        self.start_again().await;
+    }
+
     /// Restarts the server with empty tables. Running members would not create them again.
     pub(super) async fn wipe(&self) {
         self.restart_from(template().await).await;
@@ -230,7 +262,8 @@ impl PostgresServer {
         self.sql("DELETE FROM pogo.log WHERE revision < pogo.newest_v1(scope)").await;
     }
 
-    async fn run(&self, command: &str) {
+    /// Runs a shell command on the server's machine, as the superuser.
+    pub(super) async fn run(&self, command: &str) {
         let script = format!(
             "{FIND_PROGRAMS}; cd {} && PGHOST=127.0.0.1 PGPORT={} PGUSER=postgres {command}",
             self.machine.path(""),

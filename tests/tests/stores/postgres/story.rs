@@ -16,9 +16,11 @@ impl Member {
     async fn start(server: &PostgresServer, name: &str) -> Self {
         let database = format!("postgres://shop@{}/shop", server.endpoint());
         let mut command = Command::new(program("examples/shop"));
-        command
-            .arg(format!("{database}?name={name}&calls=127.0.0.1:0&lossless=yes&new=yes&ttl=10s"))
-            .envs([("DATABASE_URL", &*database), ("LISTEN", "127.0.0.1:0"), ("NO_COLOR", "1")]);
+        command.arg(format!("{database}?name={name}&calls=127.0.0.1:0&new=yes&ttl=10s")).envs([
+            ("DATABASE_URL", &*database),
+            ("LISTEN", "127.0.0.1:0"),
+            ("NO_COLOR", "1"),
+        ]);
 
         let member = Self(Process::spawn(&mut command));
         member.logs("this member joined the cluster").await;

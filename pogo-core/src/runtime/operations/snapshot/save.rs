@@ -3,7 +3,7 @@
 use super::{SnapshotError, batches, dump::Dump, marker::read_marker};
 use crate::{
     id::ChildId,
-    membership::{Guarantee, TokenEpoch},
+    membership::{Guarantee, TokenEpoch, rows::FailoverVerdict},
     node::features::snapshot::{
         ClusterSnapshot, Coverage, Origin, SavedChild, cordon_key, epoch_key, state_json,
     },
@@ -12,7 +12,10 @@ use crate::{
             access::{Access, AccessError, unavailable},
             supervisor::Supervisor,
         },
-        operations::{loss::record_loss, rows::states::row_checkpoint},
+        operations::{
+            loss::{failover_verdict, record_loss},
+            rows::states::row_checkpoint,
+        },
     },
 };
 
@@ -106,7 +109,8 @@ pub(super) fn why_partial(snapshot: &ClusterSnapshot) -> Option<&'static str> {
 pub(super) async fn new_outline(member: &Access) -> Result<ClusterSnapshot, SnapshotError> {
     member.retrying(|| member.check_synced()).await?;
     member.retrying(|| record_loss(member)).await?;
-    let is_rolled_back = member.read(|node| node.has_rolled_back_entity()).await?;
+    let is_rolled_back = member.read(|node| node.has_rolled_back_entity()).await?
+        || member.retrying(|| failover_verdict(member)).await? != FailoverVerdict::Safe;
 
     Ok(ClusterSnapshot {
         epoch: None,

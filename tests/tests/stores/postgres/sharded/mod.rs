@@ -258,16 +258,3 @@ async fn restore_refuses_a_row_beyond_the_limit_of_a_checkpoint() {
 
     assert_eq!(restore_with_size(LIMIT).await.unwrap().restored, 1);
 }
-
-#[tokio::test]
-async fn one_error_has_all_that_sharded_entities_lack() {
-    let server = PostgresServer::start().await;
-    let url = format!("postgres://shop@{}/shop?new=yes", server.endpoint());
-    let builder = Supervisor::builder("bank").backend(url);
-
-    let builder = builder.kind(<Card as pogo::entity::Entity>::kind(()));
-    let error = builder.start().await.unwrap_err().to_string();
-    for setting in ["lossless=yes", "accept_lost_rows=yes", "calls=auto"] {
-        assert_eq!(error.matches(setting).count(), 1, "{setting}: {error}");
-    }
-}

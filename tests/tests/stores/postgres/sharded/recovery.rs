@@ -89,7 +89,8 @@ async fn wiped_kind_stays_closed_until_its_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn asynchronous_failover_is_reported_until_it_is_acknowledged() {
     let [primary, standby] = PostgresServer::start_with_standby("").await;
-    let member = member(&url(&[&primary, &standby], "accept_lost_rows=yes"), "one").await;
+    let url = url(&[&primary, &standby], "accept_loss=yes&accept_lost_rows=yes");
+    let member = member(&url, "one").await;
     let expected = add_to_all(&member, OPENING).await;
     standby.shows("SELECT count(*) FROM pogo.entities", &(2 * COUNT).to_string()).await;
 
@@ -103,7 +104,7 @@ async fn asynchronous_failover_is_reported_until_it_is_acknowledged() {
 
     assert_eq!(
         member.accept_loss().await.unwrap(),
-        [Card::KIND.parse::<pogo::child::Kind>().unwrap()]
+        ["@store", Card::KIND].map(|kind| kind.parse::<pogo::child::Kind>().unwrap())
     );
     assert_nothing_is_reported(&member).await;
     member.shutdown().await;
