@@ -57,8 +57,11 @@ async fn start_with_second_version() -> std::sync::Arc<PostgresServer> {
 
 /// Joins a member that stands for one of 0.8.0, which runs on every version of the schema.
 ///
-/// Records and claims need only the procedures of version 1, so it is enough to report the current version during the join.
+/// Records and claims need only the procedures of version 1, so it is enough to report the current version during the join,
+/// and to supply the one function that the join's checks call.
 async fn member_on_old_schema(server: &PostgresServer, name: &str) -> Member {
+    const ADD_CHECK: &str = "CREATE FUNCTION pogo.check_request_v3(text) RETURNS boolean LANGUAGE sql AS 'SELECT true'; \
+        GRANT EXECUTE ON FUNCTION pogo.check_request_v3 TO PUBLIC";
     let report = |version: &str| {
         format!(
             "CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT {version}'"
@@ -67,7 +70,9 @@ async fn member_on_old_schema(server: &PostgresServer, name: &str) -> Member {
     let installed = server.try_sql(VERSION).await;
 
     server.sql(&report(&Schema::VERSION.to_string())).await;
+    server.sql(ADD_CHECK).await;
     let member = quiet_member(&server.endpoint(), name).await;
+    server.sql("DROP FUNCTION pogo.check_request_v3").await;
 
     let remove = |_missing| "DROP FUNCTION pogo.schema_version".to_owned();
     server.sql(&installed.map_or_else(remove, |version| report(&version))).await;
