@@ -27,11 +27,16 @@ impl Waiver {
     pub fn is_given(self) -> bool {
         env::var(self.variable()).is_ok_and(|value| is_yes(&value))
     }
+
+    /// Returns whether the waiver applies to a backend. The choice in its URL, if any, overrides the environment.
+    pub fn applies(self, in_url: Option<bool>) -> bool {
+        in_url.unwrap_or_else(|| self.is_given())
+    }
 }
 
 /// Returns whether the operator has given [`Waiver::Loss`]. The URL of `backend` overrides the environment.
 pub(crate) fn is_loss_accepted(backend: &Capabilities) -> bool {
-    backend.accepts_loss.unwrap_or_else(|| Waiver::Loss.is_given())
+    Waiver::Loss.applies(backend.accepts_loss)
 }
 
 fn is_yes(value: &str) -> bool {

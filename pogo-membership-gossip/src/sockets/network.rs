@@ -128,7 +128,7 @@ impl Network for Sockets {
     }
 
     fn accepts_loss(config: &GossipConfig) -> bool {
-        config.accepts_loss || Waiver::Loss.is_given()
+        Waiver::Loss.applies(config.accepts_loss)
     }
 
     fn seed_names(config: &GossipConfig) -> Vec<String> {

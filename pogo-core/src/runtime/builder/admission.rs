@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{compatibility, durability, non_voters};
 use crate::{
-    membership::{Guarantee, Membership, Role},
+    membership::{Membership, Role},
     memory,
     runtime::{error::StartError, handle::supervisor::Supervisor, operations::shards},
 };
@@ -17,7 +17,7 @@ pub(super) struct Admission {
     pub(super) timeout: Duration,
     /// Whether the member stores state, and its operator has not accepted a loss.
     pub(super) protects_state: bool,
-    /// Whether the member needs linearizable claims, and only the join shows whether the backend has them.
+    /// Whether the member has exclusive children, and its operator has not accepted best-effort claims.
     pub(super) checks_claims: bool,
 }
 
@@ -34,11 +34,10 @@ impl Admission {
         if self.protects_state {
             durability::admit(&member.access(), &*self.membership).await?;
         }
-
-        let claims = self.membership.capabilities().claims;
-        if self.checks_claims && claims < Guarantee::Linearizable {
-            return Err(StartError::ClaimsTooWeak { backend, claims });
+        if self.checks_claims {
+            durability::check_claims(&*self.membership)?;
         }
+
         shards::admit(member, backend).await
     }
 }

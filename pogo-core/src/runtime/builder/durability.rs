@@ -1,7 +1,7 @@
 //! Keeps a member that stores state from starting where that state would be lost, or may already have been.
 
 use crate::{
-    membership::{Membership, MembershipError},
+    membership::{Guarantee, Membership, MembershipError},
     runtime::{
         error::StartError,
         handle::access::{Access, AccessError},
@@ -12,6 +12,21 @@ use crate::{
 pub(super) fn check_loss_risk(membership: &dyn Membership) -> Result<(), StartError> {
     let risk = membership.capabilities().loss_risk;
     risk.map_or(Ok(()), |reason| Err(StartError::MayLoseState { reason }))
+}
+
+/// Fails if the join has shown that the store can lose the claims of strict children.
+pub(super) fn check_claims(membership: &dyn Membership) -> Result<(), StartError> {
+    let capabilities = membership.capabilities();
+    let claims = capabilities.claims;
+    if claims != Guarantee::BestEffort {
+        return Ok(());
+    }
+
+    // Removing a risk to the state does not make the claims of such a backend safe, if it has replicas.
+    match capabilities.loss_risk.filter(|_| !capabilities.join_decides_claims) {
+        Some(reason) => Err(StartError::MayLoseClaims { reason }),
+        None => Err(StartError::ClaimsTooWeak { backend: membership.name(), claims }),
+    }
 }
 
 /// Checks the backend of a member that has just joined, and has not written yet.

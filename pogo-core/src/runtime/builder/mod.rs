@@ -654,7 +654,7 @@ impl<B: Backends> Builder<B> {
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
         let admission = self.admission(&backend, &kinds, &sets);
-        let requirements = self.requirements(&backend, &kinds, &sets, admission.protects_state);
+        let requirements = self.requirements(&backend, &sets, admission.protects_state);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -844,8 +844,7 @@ impl<B: Backends> Builder<B> {
             protects_state: kinds.have_state()
                 && !self.is_client
                 && !is_loss_accepted(&capabilities),
-            checks_claims: capabilities.join_decides_claims
-                && !self.config.accept_best_effort_claims
+            checks_claims: !self.config.accept_best_effort_claims
                 && self.needs_claims(sets),
         }
     }
@@ -857,7 +856,6 @@ impl<B: Backends> Builder<B> {
     fn requirements(
         &self,
         backend: &Backend,
-        kinds: &Kinds,
         sets: &[Arc<DeclaredSet>],
         needs_durability: bool,
     ) -> Requirements {
@@ -871,8 +869,6 @@ impl<B: Backends> Builder<B> {
             may_change_name: has_store && self.name.is_none() && backend.name.is_none(),
             needs_claims: self.needs_claims(sets),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
-            may_lose_rows: kinds.sharded().next().is_some()
-                && membership.capabilities().claims == Guarantee::BestEffort,
         }
     }
 
