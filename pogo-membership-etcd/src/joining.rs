@@ -77,7 +77,7 @@ impl<'a> Attempt<'a> {
     /// Joins the cluster. On failure, revokes the lease so that no registration remains.
     pub(crate) async fn join(self, progress: &JoinProgress) -> Result<Session, MembershipError> {
         loop {
-            let (name, stored) = self.choose_name().await?;
+            let (name, stored) = self.choose_name(progress).await?;
             let granted = self.grant().await?;
             let lease = granted.lease;
             match self.join_as(&name, stored, granted, progress).await {
@@ -92,7 +92,10 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    async fn choose_name(&self) -> Result<(MemberName, Option<Holder>), MembershipError> {
+    async fn choose_name(
+        &self,
+        progress: &JoinProgress,
+    ) -> Result<(MemberName, Option<Holder>), MembershipError> {
         let is_other = |holder: &Holder| {
             holder.info.as_ref().is_some_and(|info| info.id.boot != self.join.boot)
         };
@@ -101,13 +104,30 @@ impl<'a> Attempt<'a> {
         let mut number = 1;
         loop {
             let name = choice.nth(number)?;
-            let stored = holder(&self.connection, &self.keys, &name).await?;
+            let stored = self.holder_after_proof(&name, progress).await?;
             // The holder of an exact name may be dead. `join_as` waits to find out.
             if matches!(choice, NameChoice::Exactly(_)) || !stored.as_ref().is_some_and(is_other) {
                 return Ok((name, stored));
             }
             number += 1;
         }
+    }
+
+    /// Returns the holder of `name`. First ends its session, and so frees its claims, if its process is proved to be dead.
+    async fn holder_after_proof(
+        &self,
+        name: &MemberName,
+        progress: &JoinProgress,
+    ) -> Result<Option<Holder>, MembershipError> {
+        let stored = holder(&self.connection, &self.keys, name).await?;
+
+        if let Some(Holder { info: Some(info), lease, .. }) = &stored
+            && progress.may_replace(&info.id).await
+        {
+            self.revoke(*lease).await;
+            return holder(&self.connection, &self.keys, name).await;
+        }
+        Ok(stored)
     }
 
     async fn grant(&self) -> Result<Granted, MembershipError> {
@@ -128,7 +148,7 @@ impl<'a> Attempt<'a> {
         Ok(Granted { lease: response.id(), renewed })
     }
 
-    /// Revokes a lease of this process. Errors are only logged, because the lease expires anyway.
+    /// Revokes a lease of this process, or of a dead one. Errors are only logged, because the lease expires anyway.
     async fn revoke(&self, lease: i64) {
         let mut client = self.connection.client.lease_client();
         if let Err(why) = self.connection.with_timeout(client.revoke(lease)).await {

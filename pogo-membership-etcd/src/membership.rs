@@ -102,6 +102,7 @@ impl Membership for EtcdMembership {
         let servers = &self.config.endpoints;
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, servers, self.config.ttl).await?;
+        self.progress.set_dead(endpoint.dead_processes());
 
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
         endpoint.attach(Box::pin(attempt.join(&self.progress)).await?).await

@@ -44,6 +44,8 @@ pub struct GossipConfig {
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
     pub(crate) role: Role,
+    /// Whether the other voters may prove the death of this process (R53).
+    pub(crate) offers_proof: bool,
     pub(crate) accepts_loss: Option<bool>,
 }
 
@@ -99,6 +101,7 @@ impl GossipConfig {
             data: None,
             quorum: None,
             role: Role::Voter,
+            offers_proof: true,
             accepts_loss: None,
         }
     }

@@ -38,6 +38,7 @@ use crate::{
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. A voter that stores state needs it. |
 /// | `accept_loss=yes` | Lifts the refusals that protect stored state. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
+/// | `expel=no` | Offers no proof of this process's death, so that its singletons wait for a timeout after a kill. |
 /// | `voter=no` | Keeps this member out of every quorum, so that it can come and go freely. |
 ///
 /// # Examples
@@ -89,6 +90,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
     skip_handshake_choice(&mut url, "legacy_handshake")?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     config.accepts_loss = url.accepts_loss()?;
+    config.offers_proof = url.choice("expel", &[("yes", true), ("no", false)])? != Some(false);
     if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
         config = config.non_voter();
     }

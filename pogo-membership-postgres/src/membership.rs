@@ -106,6 +106,7 @@ impl Membership for PostgresMembership {
         tracing::debug!(target: LOG, name = %join.name.wished(), ?servers, "joining");
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
+        self.progress.set_dead(endpoint.dead_processes());
 
         let supervisor = (join.cluster.clone(), join.scope.clone(), join.boot);
         let row_witnesses = Arc::clone(lock(&self.row_witnesses).entry(supervisor).or_default());

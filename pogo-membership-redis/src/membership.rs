@@ -130,6 +130,7 @@ impl Membership for RedisMembership {
         let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
         let calls = self.config.calls.as_ref();
         let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
+        self.progress.set_dead(endpoint.dead_processes());
 
         let mut store = Store::new(&self.config, &join.cluster, &join.scope)?;
         let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();

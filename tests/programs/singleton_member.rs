@@ -1,4 +1,4 @@
-//! A member process with one strict child, for the tests that kill it. SIGUSR1 makes the child store its next number.
+//! A member process with one singleton, for the tests that kill it. SIGUSR1 makes the child store its next number.
 //!
 //! Arguments: backend URL, member name, child ID. Prints its log, `runs from NUMBER`, `acts at NANOSECONDS` (monotonic clock),
 //! `stores NUMBER` and `stored NUMBER`. A child with the ID `fatal` aborts the process.
@@ -24,7 +24,9 @@ mod program {
         let [url, name, child] = arguments.as_slice() else {
             return Err("give a backend's URL, a name and a child's id".into());
         };
-        tracing_subscriber::fmt().with_env_filter("pogo=info,pogo::calls=debug").init();
+        tracing_subscriber::fmt()
+            .with_env_filter("pogo=info,pogo::calls=debug,pogo::gossip=debug")
+            .init();
 
         let is_fatal = child == "fatal";
         let spec = ChildSpec::of_kind(
@@ -35,7 +37,7 @@ mod program {
         let member = Supervisor::builder("test")
             .backend(url)
             .name(name)
-            .exclusivity(Exclusivity::Strict)
+            .exclusivity(Exclusivity::Singleton)
             .kind_fn("worker", move |(): (), cx: ChildContext<u64>| work(cx, is_fatal))
             .children([spec])
             .start()

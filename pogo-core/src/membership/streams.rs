@@ -76,9 +76,26 @@ impl Switchboard {
         mut stream: S,
         pass: impl FnOnce(S) -> io::Result<Incoming> + Send,
     ) -> io::Result<bool> {
-        let mut handshake = [0; 17];
-        timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut handshake)).await??;
-        let [version, member @ ..] = handshake;
+        let request = Self::read_request(&mut stream).await?;
+        self.answer(request, stream, pass).await
+    }
+
+    /// Reads the request of the handshake: a type and an id. A transport can handle types of its own.
+    #[doc(hidden)]
+    pub async fn read_request(stream: &mut impl Duplex) -> io::Result<[u8; 17]> {
+        let mut request = [0; 17];
+        timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut request)).await??;
+        Ok(request)
+    }
+
+    /// Performs the rest of [`connect`](Self::connect).
+    #[doc(hidden)]
+    pub async fn answer<S: Duplex>(
+        &self,
+        [version, member @ ..]: [u8; 17],
+        mut stream: S,
+        pass: impl FnOnce(S) -> io::Result<Incoming> + Send,
+    ) -> io::Result<bool> {
         let member = BootId::from_random(u128::from_le_bytes(member));
         let members = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let sender = members().get(&member).filter(|_| version == VERSION).cloned();

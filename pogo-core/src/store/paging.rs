@@ -9,10 +9,15 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::lock;
-use crate::{JOIN_LOG, id::MemberName, invisible::Escaped};
+use crate::{
+    JOIN_LOG,
+    id::{BootId, MemberId, MemberName},
+    invisible::Escaped,
+    membership::PROOF_SETTLING_TIME,
+};
 
 /// The size in bytes that a page should not exceed.
 const PAGE_BYTES: usize = 1024 * 1024;
@@ -64,6 +69,8 @@ impl PageSize {
 pub struct JoinProgress {
     last: Mutex<Option<Instant>>,
     lease_waits: AtomicUsize,
+    /// The processes whose death is proved, so that their leases need no wait.
+    dead: Mutex<Vec<BootId>>,
 }
 
 /// Counts a wait for a lease until it is dropped.
@@ -78,12 +85,33 @@ impl Drop for LeaseWait<'_> {
 impl JoinProgress {
     /// Creates a tracker that has seen no progress.
     pub const fn new() -> Self {
-        Self { last: Mutex::new(None), lease_waits: AtomicUsize::new(0) }
+        Self {
+            last: Mutex::new(None),
+            lease_waits: AtomicUsize::new(0),
+            dead: Mutex::new(Vec::new()),
+        }
     }
 
     /// Records that a page has arrived.
     pub fn note(&self) {
         *lock(&self.last) = Some(Instant::now());
+    }
+
+    /// Replaces the processes whose death is proved (R53).
+    pub fn set_dead(&self, dead: Vec<BootId>) {
+        *lock(&self.dead) = dead;
+    }
+
+    /// Returns whether the join may end the session `holder` before its lease, because the death of its process is proved.
+    /// If so, it first waits for that process's short requests.
+    pub async fn may_replace(&self, holder: &MemberId) -> bool {
+        if !lock(&self.dead).contains(&holder.boot) {
+            return false;
+        }
+
+        tracing::info!(target: JOIN_LOG, member = %holder, "replacing a process that its kernel has proved to be dead");
+        sleep(PROOF_SETTLING_TIME).await;
+        true
     }
 
     /// Awaits `expiry`, the end of the lease that holds `name`, and counts that as progress. Logs the wait after a second.

@@ -25,6 +25,7 @@ mod traffic;
 mod transport_registry;
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     io,
     num::NonZeroU32,
@@ -35,7 +36,9 @@ use std::{
 use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ClusterName,
-    membership::{Capabilities, Durability, MembershipError, Role, Stream, Switchboard},
+    membership::{
+        Capabilities, Durability, MembershipError, MissingProof, Role, Stream, Switchboard,
+    },
 };
 
 pub(crate) use self::{
@@ -151,6 +154,14 @@ pub trait Network: Debug + Sized + 'static {
     /// of `target`. The error must be `Refused` if the port is closed, and `Rejected` if the address
     /// is invalid, for example because another backend saved it.
     fn dial_former_peer(&mut self, _target: Target<Self::Address>, _address: &str) {}
+
+    /// Keeps a lifeline to each of `watchers`, and to no other peer (R53). A network without a socket for each connection has none.
+    fn keep_lifelines(&mut self, _watchers: BTreeMap<PeerId, Self::Address>) {}
+
+    /// Returns the reason why a watcher could not prove this peer's death, if the network has lifelines.
+    fn missing_proof(_gauges: &Self::Gauges) -> Option<MissingProof> {
+        None
+    }
 
     /// Queues a message. Closes the link if the message cannot be queued.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);

@@ -9,7 +9,7 @@ use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         Answer, Answers, Incoming, Join, MemberStatus, MembershipError, MembershipRequest,
-        OwnedUpdate, Presence, Session, Stream, ask_for,
+        MissingProof, OwnedUpdate, Presence, Session, Stream, ask_for,
     },
     record::Key,
     time::Timestamp,
@@ -191,6 +191,10 @@ impl<N: Network> Presence for SessionHandle<N> {
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
         let ways = N::ways(self.alive.transport.gauges());
         ways.map(|ways| ways.switchboard().plug_in(self.boot))
+    }
+
+    fn missing_proof(&self) -> Option<MissingProof> {
+        N::missing_proof(self.alive.transport.gauges())
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -501,6 +501,10 @@ impl<N: Network> Driver<N> {
             }
             Output::Detected { after } => self.network.note_death(after),
             Output::Event { session, event } => {
+                if matches!(event, Event::MemberUp(_) | Event::MemberDown(..) | Event::Quorum(_)) {
+                    self.network.keep_lifelines(self.engine.watchers());
+                }
+
                 let is_last = event == Event::Evicted;
                 let health = self.persister.as_ref().and_then(Persister::health);
                 let health = health.filter(|_| event == Event::Synced);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use pogo_core::backend::random;
+use pogo_core::{backend::random, membership::Switchboard};
 use pogo_net::{
     accept::accept_all,
     local_address::THIS,
@@ -29,6 +29,7 @@ use super::{
     bind::resolve,
     call_streams::CallTransport,
     closed_port_probe::is_port_closed,
+    lifelines,
     network::{TaskEvent, Timeouts},
 };
 use crate::{LOG, address::HostPort, driver::Counters, engine::DialError};
@@ -61,12 +62,8 @@ impl Listener {
             let contexts = SecurityContexts { links: Some(&security), calls: &ways.security };
             match timeout(time_limit, accept_handshake(tcp, contexts)).await {
                 Ok(Ok((authenticated, Purpose::Calls))) => {
-                    // If the requested member is not here, the caller has already been told.
-                    drop(
-                        ways.switchboard
-                            .connect(SecureStream::new(authenticated), SecureStream::pass)
-                            .await,
-                    );
+                    // The caller notices an error, or has been told that its member is not here.
+                    drop(route_stream(SecureStream::new(authenticated), &ways, &arrivals).await);
                 }
                 Ok(Ok((stream, Purpose::Links))) => {
                     let connected =
@@ -83,6 +80,23 @@ impl Listener {
             }
         }
     }
+}
+
+/// Passes a stream to the member that it asks for, or to the network if it offers a lifeline.
+async fn route_stream(
+    mut stream: SecureStream,
+    ways: &CallTransport,
+    arrivals: &mpsc::UnboundedSender<TaskEvent>,
+) -> io::Result<()> {
+    let request = Switchboard::read_request(&mut stream).await?;
+
+    if let Some(peer) = lifelines::offering_peer(request) {
+        // Sending fails only after the network has shut down.
+        drop(arrivals.send(TaskEvent::Lifeline { peer, stream: Box::new(stream) }));
+    } else {
+        ways.switchboard.answer(request, stream, SecureStream::pass).await?;
+    }
+    Ok(())
 }
 
 /// Maximum number of a seed's addresses to dial concurrently.

@@ -13,6 +13,7 @@ mod bind;
 mod call_streams;
 mod closed_port_probe;
 mod connections;
+mod lifelines;
 mod network;
 mod startup;
 #[cfg(test)]

@@ -13,11 +13,11 @@ use std::{
 use pogo_core::{
     backend::{Waiver, random},
     codec::{self, Refusal},
-    membership::MembershipError,
+    membership::{MembershipError, MissingProof},
 };
 use pogo_net::{
     local_user::NotAdmitted,
-    stream::Authenticated,
+    stream::{Authenticated, SecureStream},
     wire::{MAX_DATAGRAM, SecurityContext},
 };
 use tokio::{
@@ -32,6 +32,7 @@ use super::{
     bind::{Bound, DNS_TIMEOUT},
     call_streams::CallTransport,
     connections::{Listener, SeedDial, dial, dial_peer},
+    lifelines::{self, Lifelines},
     startup::{Gauges, open},
 };
 use crate::{
@@ -62,6 +63,10 @@ pub(super) enum TaskEvent {
     DialFailed { target: Target, error: DialError },
     /// A link received messages or closed.
     Link(LinkEvent<Message>),
+    /// `peer` offers a lifeline.
+    Lifeline { peer: PeerId, stream: Box<SecureStream> },
+    /// A lifeline has proved that the process of this peer has ended.
+    ProvedDead(PeerId),
     /// The advertised address changed.
     Moved(SocketAddr),
 }
@@ -111,6 +116,8 @@ pub(crate) struct Sockets {
     seed_dials: BTreeMap<usize, AbortHandle>,
     /// Reader and writer tasks of the links.
     streams: JoinSet<()>,
+    /// `None` if this process offers no proof of its death.
+    pub(super) lifelines: Option<Lifelines>,
 }
 
 impl Network for Sockets {
@@ -230,6 +237,16 @@ impl Network for Sockets {
         self.spawn_dial(target, async move { dial(addr, &security, time_limit).await });
     }
 
+    fn keep_lifelines(&mut self, watchers: BTreeMap<PeerId, SocketAddr>) {
+        if let Some(lifelines) = &mut self.lifelines {
+            lifelines.keep(watchers);
+        }
+    }
+
+    fn missing_proof(gauges: &Gauges) -> Option<MissingProof> {
+        Some(gauges.missing_proof.clone())
+    }
+
     fn send(&mut self, link: LinkId, message: &Message) {
         if self.compresses(link, message) {
             return self.send_to_all(&[link], message);
@@ -305,6 +322,7 @@ impl Sockets {
             calls,
             seed_dials: BTreeMap::new(),
             streams: JoinSet::new(),
+            lifelines: None,
         }
     }
 
@@ -346,6 +364,16 @@ impl Sockets {
                 drop(delivery.permit);
             }
             TaskEvent::Link(LinkEvent::Closed(link)) => self.on_link_failed(link),
+            TaskEvent::Lifeline { peer, stream } => {
+                let arrivals = self.shared.arrivals.clone();
+                self.spawn_task(async move {
+                    if lifelines::watch(*stream).await {
+                        // Sending fails only after the network has shut down.
+                        drop(arrivals.send(TaskEvent::ProvedDead(peer)));
+                    }
+                });
+            }
+            TaskEvent::ProvedDead(peer) => self.inputs.push_back(Input::ProvedDead(peer)),
             TaskEvent::Moved(addr) => self.inputs.push_back(Input::Moved(addr)),
         }
     }

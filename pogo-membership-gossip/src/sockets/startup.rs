@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::membership::MembershipError;
+use pogo_core::membership::{MembershipError, MissingProof};
 use pogo_net::{local_address::THIS, wire::SecurityContext};
 use tokio::sync::watch;
 
@@ -15,6 +15,7 @@ use super::{
     address_watcher::{AddressWatcher, by_address},
     bind,
     call_streams::CallTransport,
+    lifelines::Lifelines,
     network::{Sockets, Timeouts},
 };
 use crate::{
@@ -33,6 +34,7 @@ pub(crate) struct Gauges {
     addr: watch::Receiver<SocketAddr>,
     counters: Arc<Counters>,
     pub(super) ways: Arc<CallTransport>,
+    pub(super) missing_proof: MissingProof,
 }
 
 /// Returns the process-wide transport registry.
@@ -93,7 +95,12 @@ pub(super) async fn open(
     if let Some(watcher) = watcher {
         network.watch_address(watcher, check_interval);
     }
-    Ok(Opened { network, engine, gauges: Gauges { addr: address_rx, counters, ways } })
+
+    let (reason, missing_proof) = watch::channel(None);
+    network.lifelines = config.offers_proof.then(|| Lifelines::new(me, Arc::clone(&ways), reason));
+
+    let gauges = Gauges { addr: address_rx, counters, ways, missing_proof };
+    Ok(Opened { network, engine, gauges })
 }
 
 /// Returns connection timeouts. The presets give 250 ms, 1 s and 3 s to connect, so that a healed

@@ -448,6 +448,11 @@ async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Lis
 }
 
 impl CallEndpoint {
+    /// Returns the processes whose death this member can prove. Its join need not wait for their leases.
+    pub fn dead_processes(&self) -> Vec<BootId> {
+        self.view.borrow().dead_processes()
+    }
+
     /// Publishes the call address and enables `session` to open and accept call streams.
     ///
     /// The session learns of other members from its events, so those must be read continuously.

@@ -3,7 +3,7 @@
 //! A closed port proves nothing, because a firewall or a proxy can close it for a live process. A proof is an event that only the
 //! process's kernel can cause, and only once no thread of the process can run again. It needs no timeout.
 
-pub(crate) mod lifeline;
+pub mod lifeline;
 pub(crate) mod marker;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ pub fn withhold() {
 }
 
 /// Returns the reason why this process offers no proof at all, if any.
-pub(crate) fn process_obstacle() -> Option<Obstacle> {
+pub fn process_obstacle() -> Option<Obstacle> {
     if IS_WITHHELD.load(Ordering::Relaxed) {
         return Some(Obstacle::Withheld);
     }
@@ -27,20 +27,31 @@ pub(crate) fn process_obstacle() -> Option<Obstacle> {
 
 /// The reason why a peer could not prove a member's death.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The process has called [`withhold`].
     Withheld,
+    /// The member's system cannot sign segments.
     Unsupported,
+    /// No peer can watch the member.
     NoPeer,
+    /// The peer does not answer.
     Unreachable,
+    /// The peer does not know lifelines.
     OutdatedPeer,
+    /// The peer's system cannot verify segments.
     UnsupportedByPeer,
+    /// The peer could not use a proof.
     PeerCannotExpel,
+    /// The two ends see different addresses.
     Translated,
+    /// Signed segments do not arrive.
     Unconfirmed,
 }
 
 impl Obstacle {
-    pub(crate) const fn describe(self) -> &'static str {
+    /// Returns the reason in the words of the status.
+    pub const fn describe(self) -> &'static str {
         match self {
             Self::Withheld => "an agent's programs can outlive it",
             Self::Unsupported => {

@@ -130,20 +130,41 @@ async fn checkpoint_that_arrives_after_the_expulsion_is_refused(store: Store) {
     prints(&Process::start("singleton_member", &arguments), "runs from 1").await;
 }
 
-async fn lone_member_that_restarts_under_another_name_does_not_wait_for_its_lease(store: Store) {
+async fn restarted_members_do_not_wait_for_their_leases(store: Store) {
     let server = store.start().await;
-    let url = store.url_with_calls(&server.endpoints(), "lone", LONG_LEASE);
-    let first = Process::start("singleton_member", &[&url, "ash", "child"]);
-    prints(&first, "acts at").await;
 
-    // This kills the process, and waits for its end.
-    drop(first);
-    let started_at = Instant::now();
-    let second = Process::start("singleton_member", &[&url, "birch", "child"]);
-    let downtime = prints(&second, "runs from").await.duration_since(started_at);
+    let restarts: [(&str, &[&str], &[&str]); 3] = [
+        ("lone", &["ash"], &["ash"]),
+        ("renamed", &["ash"], &["birch"]),
+        ("three", &["ash", "birch", "cedar"], &["ash", "birch", "cedar"]),
+    ];
+    for (cluster, before, after) in restarts {
+        let url = store.url_with_calls(&server.endpoints(), cluster, LONG_LEASE);
+        let start = |name: &&str| Process::start("singleton_member", &[&url, name, "child"]);
 
-    let what = format!("a singleton's return after a restart on {}", store.scheme());
-    record_latency(&what, downtime, Duration::from_secs(1));
+        let first: Vec<_> = before.iter().map(start).collect();
+        for process in &first {
+            prints(process, "this member joined").await;
+        }
+        any_prints(&first, "acts at").await;
+
+        // Dropping a process waits for its end.
+        first.iter().for_each(|process| process.signal(Signal::KILL));
+        drop(first);
+
+        let started_at = Instant::now();
+        let second: Vec<_> = after.iter().map(start).collect();
+        let downtime = any_prints(&second, "runs from").await.duration_since(started_at);
+
+        let what =
+            format!("a singleton's return after a restart ({cluster}) on {}", store.scheme());
+        record_latency(&what, downtime, Duration::from_millis(500));
+    }
+}
+
+async fn any_prints(processes: &[Process], text: &str) -> Instant {
+    let line = || processes.iter().find_map(|process| process.last(text)).ok_or(());
+    eventually(text, WITHIN, || ready(line())).await.0
 }
 
 /// A fast failover must not let one child end one member after another without limit (R11).
@@ -198,7 +219,7 @@ on_each_store! {
     singleton_of_a_killed_process_does_not_wait_for_its_lease,
     frozen_process_keeps_its_singleton_until_it_is_killed,
     checkpoint_that_arrives_after_the_expulsion_is_refused,
-    lone_member_that_restarts_under_another_name_does_not_wait_for_its_lease,
+    restarted_members_do_not_wait_for_their_leases,
 }
 
 on_each_store! {
@@ -209,4 +230,47 @@ on_each_store! {
 on_each_store! {
     etcd: soak, redis: soak, postgres: soak;
     singleton_that_crashes_each_member_is_quarantined,
+}
+
+/// Without a proof, the preset `wan` needs longer than `WITHIN`.
+#[tokio::test(flavor = "multi_thread")]
+async fn singleton_of_a_killed_voter_needs_no_takeover_wait_on_gossip() {
+    let names = ["ash", "birch", "cedar"];
+    let [child] = owned_by("ash", &names);
+
+    let mut downtimes = Vec::new();
+    for _ in 0..by_tier(1, 20) {
+        let addresses = names.map(|_| free_address().unwrap().to_string());
+        let parameters =
+            format!("preset=wan&quorum=2&accept_loss=yes&seeds={}", addresses.join(","));
+        let start = |(name, address): (&&str, &String)| {
+            let url = format!("gossip://{address}?{parameters}");
+            Process::start("singleton_member", &[&url, name, child.as_str()])
+        };
+        let members: Vec<_> = names.iter().zip(&addresses).map(start).collect();
+        let (ash, others) = members.split_first().unwrap();
+
+        prints(ash, "acts at").await;
+        eventually("both peers watch ash", WITHIN, || {
+            let lines = ash.since(None).into_iter();
+            let count = lines.filter(|(_, line)| line.contains("a lifeline is confirmed")).count();
+            ready(if count >= 2 { Ok(()) } else { Err(count) })
+        })
+        .await;
+
+        let killed_at = Instant::now();
+        ash.signal(Signal::KILL);
+        let restart = || {
+            others
+                .iter()
+                .find_map(|member| member.last("runs from").filter(|(at, _)| *at > killed_at))
+        };
+        let (started_at, _) =
+            eventually("the child restarts", WITHIN, || ready(restart().ok_or(()))).await;
+        downtimes.push(started_at.duration_since(killed_at));
+    }
+
+    downtimes.sort();
+    let what = "a singleton's return after a kill on gossip";
+    record_latency(what, downtimes[downtimes.len() / 2], Duration::from_millis(500));
 }

@@ -844,8 +844,7 @@ impl<B: Backends> Builder<B> {
             protects_state: kinds.have_state()
                 && !self.is_client
                 && !is_loss_accepted(&capabilities),
-            checks_claims: !self.config.accept_best_effort_claims
-                && self.needs_claims(sets),
+            checks_claims: !self.config.accept_best_effort_claims && self.needs_claims(sets),
         }
     }
 

@@ -172,8 +172,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
             let found = self.look_up(&name, NameAction::Read).await?;
             let Some(holder) = found.holder else { return Ok((name, found.last)) };
 
-            // The holder is an earlier session of this process, so there is no need to wait for its lease.
-            if holder.id.boot == self.join.boot {
+            // Neither an earlier session of this process nor a dead process has a use for its lease.
+            if holder.id.boot == self.join.boot || progress.may_replace(&holder.id).await {
                 let found = self.look_up(&name, NameAction::Evict(&holder.id)).await?;
                 return Ok((name, found.last));
             }

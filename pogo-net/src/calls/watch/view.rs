@@ -213,6 +213,10 @@ impl View {
         self.proved_dead_at.contains_key(&boot)
     }
 
+    pub(in crate::calls) fn dead_processes(&self) -> Vec<BootId> {
+        self.proved_dead_at.keys().copied().collect()
+    }
+
     /// Returns the listed sessions of dead processes, each with the time of its proof.
     pub(in crate::calls) fn dead_sessions(&self) -> Vec<(MemberId, Instant)> {
         let dead = self.proved_dead_at.iter();

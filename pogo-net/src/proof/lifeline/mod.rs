@@ -2,7 +2,7 @@
 //!
 //! 1. Only the kernel of that process can send the FIN. Both kernels sign every segment with a secret key (`TCP_MD5SIG`), and
 //!    discard the unsigned ones of a proxy or a firewall.
-//! 2. That kernel sends it only when the address space is gone. The socket is [pinned](DescriptorPin), is never shut down, and is
+//! 2. That kernel sends it only when the address space is gone. The socket is pinned, is never shut down, and is
 //!    reset before the pin is released.
 //!
 //! ```text
@@ -28,12 +28,12 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{backend::random, mutant::is_mutated};
+use pogo_core::{backend::random, membership::Backoff, mutant::is_mutated};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::Obstacle;
@@ -48,6 +48,10 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Keepalives stop firewalls from discarding the connection, and end one that is broken.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 
+/// The bounds of the delay between two dials.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
 const ACCEPTED: u8 = 0;
 const TRANSLATED: u8 = 1;
 const UNSUPPORTED: u8 = 2;
@@ -57,6 +61,36 @@ type Key = [u8; 32];
 type Nonce = [u8; 8];
 /// The member's socket address, and then the watcher's.
 type Addresses = [[u8; 18]; 2];
+
+/// Keeps one lifeline on the streams that `dial` opens. Returns only if the peer can never watch this process.
+///
+/// `record` gets the result of each attempt, and `None` when a lifeline has ended.
+///
+/// # Cancel safety
+/// Dropping the future proves nothing.
+pub async fn keep<F: Future<Output = Result<SecureStream, Obstacle>>>(
+    dial: impl Fn() -> F,
+    record: impl Fn(Option<Result<(), Obstacle>>),
+) {
+    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
+
+    loop {
+        match async { Lifeline::offer(dial().await?).await }.await {
+            Ok(lifeline) => {
+                record(Some(Ok(())));
+                backoff.reset();
+
+                lifeline.closed().await;
+                record(None);
+            }
+            Err(obstacle) if obstacle.is_permanent() => return record(Some(Err(obstacle))),
+            Err(obstacle) => record(Some(Err(obstacle))),
+        }
+
+        // A member has few watchers, so they need no jitter.
+        sleep(backoff.next_delay(0)).await;
+    }
+}
 
 /// The member's end of a lifeline. Dropping it proves nothing.
 #[derive(Debug)]
@@ -124,14 +158,14 @@ impl Drop for Lifeline {
 
 /// The watcher's end of a confirmed lifeline.
 #[derive(Debug)]
-pub(crate) struct Watcher(TcpStream);
+pub struct Watcher(TcpStream);
 
 impl Watcher {
-    /// Answers [`Lifeline::offer`]. Refuses it unless `can_expel` is true.
-    pub(crate) async fn accept(
-        mut stream: SecureStream,
-        can_expel: bool,
-    ) -> Result<Self, Obstacle> {
+    /// Answers the offer of a member that calls [`keep`]. Refuses it unless `can_expel` is true.
+    ///
+    /// # Errors
+    /// Returns the reason why the lifeline could not be confirmed.
+    pub async fn accept(mut stream: SecureStream, can_expel: bool) -> Result<Self, Obstacle> {
         let (key, answer) =
             step(Obstacle::Unreachable, answer_offer(&mut stream, can_expel)).await?;
         if answer != ACCEPTED {
@@ -164,7 +198,7 @@ impl Watcher {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub(crate) async fn proves_death(&self) -> bool {
+    pub async fn proves_death(&self) -> bool {
         drop(receive::<1>(&self.0).await);
 
         // The result of a read is no evidence, because it can also be the end of the stream after a reset or a timeout.

@@ -5,14 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
     id::MemberId,
-    membership::{Backoff, ExpelOutcome, MembershipError, holds::Holds},
+    membership::{Backoff, ExpelOutcome, MembershipError, PROOF_SETTLING_TIME, holds::Holds},
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::calls::{LOG, watch::view::SharedView};
 
-/// The time between a proof and the expulsion, in which other systems can finish the dead process's short requests.
-const SETTLING_TIME: Duration = Duration::from_millis(250);
 /// The bounds of the delay between two attempts.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -45,7 +43,7 @@ async fn remove(
     member: MemberId,
     proved_at: Instant,
 ) -> MemberId {
-    sleep_until(proved_at + SETTLING_TIME).await;
+    sleep_until(proved_at + PROOF_SETTLING_TIME).await;
 
     // A request is not cancelled when the member disappears, because etcd frees the claims in a second step.
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use pogo_core::membership::Backoff;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -15,16 +14,14 @@ use crate::{
         admission::Caller,
         watch::view::{SharedView, Target},
     },
-    proof::{Obstacle, lifeline::Lifeline, process_obstacle},
+    proof::{Obstacle, lifeline, process_obstacle},
+    stream::SecureStream,
 };
 
 /// The number of lifelines of a member.
 const LIFELINES: usize = 2;
 /// The number of successors on the ring among which a member looks for peers that can watch it.
 const CANDIDATES: usize = 8;
-/// The bounds of the delay between two dials.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// A change of watchers is routine, so an obstacle is reported only after this time.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 
@@ -118,30 +115,22 @@ fn publish(status: &watch::Sender<Option<&'static str>>, obstacle: Option<Obstac
 
 /// Keeps one lifeline to `target`, until the task is aborted.
 async fn keep(caller: Caller, target: Target, outcomes: watch::Sender<Outcomes>) {
-    let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
-    let record = |outcome| outcomes.send_modify(|all| _ = all.insert(target.clone(), outcome));
-
-    loop {
-        match dial(&caller, &target).await {
-            Ok(lifeline) => {
-                tracing::debug!(target: LOG, watcher = %target.id, "a lifeline is confirmed");
-                record(Ok(()));
-                backoff.reset();
-
-                lifeline.closed().await;
-                outcomes.send_modify(|all| _ = all.remove(&target));
-            }
-            Err(obstacle) => record(Err(obstacle)),
+    let record = |outcome: Option<Result<(), Obstacle>>| {
+        if outcome == Some(Ok(())) {
+            tracing::debug!(target: LOG, watcher = %target.id, "a lifeline is confirmed");
         }
+        outcomes.send_modify(|all| match outcome {
+            Some(outcome) => _ = all.insert(target.clone(), outcome),
+            None => _ = all.remove(&target),
+        });
+    };
 
-        // A member has only two watchers, so they need no jitter.
-        sleep(backoff.next_delay(0)).await;
-    }
+    lifeline::keep(|| dial(&caller, &target), record).await;
 }
 
-async fn dial(caller: &Caller, target: &Target) -> Result<Lifeline, Obstacle> {
+async fn dial(caller: &Caller, target: &Target) -> Result<SecureStream, Obstacle> {
     match timeout(CONNECT_TIMEOUT, caller.lifeline(&target.address, target.id.boot)).await {
-        Ok(Ok(stream)) => Lifeline::offer(stream).await,
+        Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) if error.kind() == io::ErrorKind::Unsupported => Err(Obstacle::OutdatedPeer),
         Ok(Err(_)) | Err(_) => Err(Obstacle::Unreachable),
     }
