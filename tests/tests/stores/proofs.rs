@@ -143,7 +143,7 @@ async fn lone_member_that_restarts_under_another_name_does_not_wait_for_its_leas
     let downtime = prints(&second, "runs from").await.duration_since(started_at);
 
     let what = format!("a singleton's return after a restart on {}", store.scheme());
-    record_latency(&what, downtime, Duration::from_secs(1));
+    record_latency(&what, downtime, Duration::from_millis(500));
 }
 
 /// A fast failover must not let one child end one member after another without limit (R11).
