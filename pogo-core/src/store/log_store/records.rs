@@ -13,6 +13,7 @@ use crate::{
     membership::{
         DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords, rows::Rows,
     },
+    node::is_spec_key,
     record::{Key, Record, Stage, Stamp},
     store::{BatchSize, StoredRecord, Table, Write, check_size, lock, put},
 };
@@ -78,9 +79,14 @@ impl<S: SessionRequests> Handle<S> {
         Some(known.map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
     }
 
-    /// Fails if a read of `keys` that has just returned must not be used.
-    fn check_read(&self, keys: &[Key]) -> Result<(), MembershipError> {
-        if keys.iter().any(is_state_key) {
+    /// Fails if the result of a read that has just returned must not be used.
+    fn check_read<T>(&self, keys: &[Key], found: &[Option<T>]) -> Result<(), MembershipError> {
+        // Without its spec, a lost entity would be reported as one that does not exist.
+        let may_be_lost = |(key, found): (&Key, &Option<T>)| {
+            is_state_key(key) || (found.is_none() && is_spec_key(key))
+        };
+
+        if keys.iter().zip(found).any(may_be_lost) {
             S::check_failover(&self.shared)?;
         }
         S::check_read(&self.shared)
@@ -134,16 +140,17 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
-        let records = self.shared.read(keys).await?;
-        self.check_read(keys)?;
-        Ok(records.into_iter().map(|stored| stored.record).collect())
+        let stored = self.shared.read(keys).await?;
+        let records: Vec<_> = stored.into_iter().map(|stored| stored.record).collect();
+        self.check_read(keys, &records)?;
+        Ok(records)
     }
 
     async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
         let batches: Vec<_> =
             keys.chunks(MAX_RECORDS.items).map(|chunk| S::stamps(&self.shared, chunk)).collect();
         let stamps = try_join_all(batches).await?.concat();
-        self.check_read(keys)?;
+        self.check_read(keys, &stamps)?;
         Ok(stamps)
     }
 

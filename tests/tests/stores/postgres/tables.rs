@@ -24,6 +24,10 @@ impl Wallet {
         self.cents
     }
 
+    pub(super) fn cents(&self) -> u32 {
+        self.cents
+    }
+
     fn replace_note(&mut self, note: String) -> String {
         std::mem::replace(&mut self.note, note)
     }

@@ -14,7 +14,8 @@ use super::{
 use crate::wait::eventually;
 
 const TIMELINE: &str = "SELECT value FROM pogo.counters WHERE name = 'timeline'";
-const END_SENDERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication";
+/// Returns the number of senders. One of a base backup may already have ended with the other.
+const END_SENDERS: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_replication";
 
 async fn in_rounds(round: impl AsyncFn()) {
     for _ in 0..by_tier(1, 20) {
@@ -144,7 +145,7 @@ async fn base_backup_during_the_first_start() {
             // A base backup has one sender for the files, and one for the log.
             server.shows(SENDERS, "3").await;
             assert_new_member_serves(&server, 0).await;
-            assert_eq!(server.sql(END_SENDERS).await, "t\nt\nt");
+            assert_eq!(server.sql(END_SENDERS).await, "3");
         };
         tokio::join!(server.run(TOOLS), start);
     })
@@ -177,7 +178,7 @@ async fn logical_replication_during_the_first_start() {
         let start = async {
             server.shows(SENDERS, "1").await;
             assert_new_member_serves(&server, 0).await;
-            assert_eq!(server.sql(END_SENDERS).await, "t");
+            assert_eq!(server.sql(END_SENDERS).await, "1");
         };
         tokio::join!(server.run(RECEIVER), start);
     })

@@ -2,7 +2,7 @@
 
 use std::{io::Cursor, time::Duration};
 
-use pogo::snapshot::SnapshotFile;
+use pogo::{entity::EntityError, snapshot::SnapshotFile};
 
 use super::{
     PostgresServer, SYNCHRONOUS, Service, WITHIN, Wallet, await_singletons, catch_up, promote,
@@ -13,11 +13,12 @@ use crate::{backups::save, wait::eventually};
 /// How long a call waits for a withheld entity.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
-/// Has `writer` add 50 while the standby is down, and then replaces the primary with that standby.
+/// Has `writer` add 50 and create a wallet while the standby is down, and then replaces the primary with that standby.
 async fn lose_a_write(writer: &Service, primary: &PostgresServer, standby: &PostgresServer) {
     catch_up(primary, standby).await;
     standby.kill().await;
     assert_eq!(writer.add(50).await, [150; 2]);
+    Wallet::named(&writer.member, "lost").unwrap().add(1).within(WITHIN).await.unwrap();
 
     primary.kill().await;
     standby.start_again().await;
@@ -34,9 +35,15 @@ async fn await_report(service: &Service) -> bool {
     .await
 }
 
+async fn is_lost_wallet_missing(service: &Service, within: Duration) -> bool {
+    let wallet = Wallet::named(&service.member, "lost").unwrap();
+    matches!(wallet.cents().within(within).await.unwrap_err(), EntityError::Missing)
+}
+
 async fn assert_no_entity_responds(service: &Service) {
     let results = service.try_add(0, BRIEFLY).await;
     assert!(results.iter().all(Result::is_err), "{results:?}");
+    assert!(!is_lost_wallet_missing(service, BRIEFLY).await);
 }
 
 async fn assert_is_withheld(service: &Service) {
@@ -53,6 +60,7 @@ async fn accept(services: &[&Service]) {
 
     for service in services {
         assert_eq!(service.balances().await, [100; 2]);
+        assert!(is_lost_wallet_missing(service, WITHIN).await);
         assert_eq!(service.losses().await, []);
     }
     await_singletons(services, 1).await;
