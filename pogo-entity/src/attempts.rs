@@ -55,6 +55,10 @@ impl Client {
         is_write: bool,
         within: Option<Duration>,
     ) -> Response {
+        if let Some(join) = internal::pending_join(&self.member) {
+            join.await;
+        }
+
         let mut attempts = Attempts {
             client: self,
             child,

@@ -126,6 +126,9 @@ pub enum ServeError {
     /// The operating system refused a signal handler.
     #[error("cannot install the handlers for SIGTERM and Ctrl-C: {0}")]
     Signal(#[source] io::Error),
+    /// The member has started before its join, and that join has failed. The member has stopped.
+    #[error("the member could not join: {0:?}")]
+    Join(Arc<pogo_core::runtime::StartError>),
 }
 
 /// Shows the message, because this format is printed if `main` returns the error.

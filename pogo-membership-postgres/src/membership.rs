@@ -89,6 +89,10 @@ impl Membership for PostgresMembership {
         self.progress.is_progressing()
     }
 
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.progress.is_waiting_for_lease()
+    }
+
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         let config = &self.config;
         let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));

@@ -215,6 +215,7 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let backend = data_directory::with_default(&settings.backend, settings.name.as_deref());
     let builder = builder(&args, &settings, programs, spans, board);
     let builder = builder.backend(expulsion::backend_url(&backend));
+    let builder = pogo_core::runtime::internal::with_own_startup(builder);
     let builder = if args.wallets { builder.kind(Wallet::kind()) } else { builder };
     #[cfg(feature = "postgres")]
     let builder = args.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));

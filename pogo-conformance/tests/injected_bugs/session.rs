@@ -69,6 +69,10 @@ impl Membership for Flawed {
         self.sound.is_join_progressing()
     }
 
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.sound.is_join_waiting_for_lease()
+    }
+
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         self.sound.missing_settings(join).await
     }

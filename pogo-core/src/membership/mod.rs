@@ -94,6 +94,13 @@ pub trait Membership: Debug + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a pending `join` waits for the lease of another process that has its name.
+    ///
+    /// The supervisor then joins a second time, as a client with another name, so that its start need not wait.
+    fn is_join_waiting_for_lease(&self) -> bool {
+        false
+    }
+
     /// Joins the cluster. Returns once the first snapshot has been read.
     ///
     /// # Errors

@@ -138,6 +138,9 @@ pub enum StartError {
         /// The backend's name.
         backend: &'static str,
     },
+    /// SIGTERM or Ctrl-C arrived during the join. Only process 1 gets this error, because a signal ends any other process.
+    #[error("the process was asked to stop before it had joined the cluster")]
+    Interrupted,
     /// A client has found no member within `join_timeout`.
     #[error(
         "this client found no member via {backend} within {waited:?}: check that the members run, and that the URL, \

@@ -1,6 +1,13 @@
 //! Sizes the pages of a long read, and tracks its progress.
 
-use std::{pin::pin, sync::Mutex, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::time::{Instant, timeout};
 
@@ -54,22 +61,36 @@ impl PageSize {
 
 /// Lets a join exceed its timeout while data is arriving, or while it waits for a previous lease.
 #[derive(Debug, Default)]
-pub struct JoinProgress(Mutex<Option<Instant>>);
+pub struct JoinProgress {
+    last: Mutex<Option<Instant>>,
+    lease_waits: AtomicUsize,
+}
+
+/// Counts a wait for a lease until it is dropped.
+struct LeaseWait<'a>(&'a AtomicUsize);
+
+impl Drop for LeaseWait<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 impl JoinProgress {
     /// Creates a tracker that has seen no progress.
     pub const fn new() -> Self {
-        Self(Mutex::new(None))
+        Self { last: Mutex::new(None), lease_waits: AtomicUsize::new(0) }
     }
 
     /// Records that a page has arrived.
     pub fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        *lock(&self.last) = Some(Instant::now());
     }
 
     /// Awaits `expiry`, the end of the lease that holds `name`, and counts that as progress. Logs the wait after a second.
     pub async fn wait_for_lease<T>(&self, name: &MemberName, expiry: impl Future<Output = T>) -> T {
         let mut expiry = pin!(expiry);
+        self.lease_waits.fetch_add(1, Ordering::Relaxed);
+        let _wait = LeaseWait(&self.lease_waits);
 
         for second in 0..MAX_LEASE_WAIT_SECONDS {
             self.note();
@@ -89,9 +110,14 @@ impl JoinProgress {
         expiry.await
     }
 
+    /// Returns whether a join is in [`wait_for_lease`](Self::wait_for_lease).
+    pub fn is_waiting_for_lease(&self) -> bool {
+        self.lease_waits.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns whether the join has made progress recently.
     pub fn is_progressing(&self) -> bool {
-        lock(&self.0).is_some_and(|at| at.elapsed() < STALLED_AFTER)
+        lock(&self.last).is_some_and(|at| at.elapsed() < STALLED_AFTER)
     }
 }
 

@@ -76,6 +76,10 @@ impl Membership for Filtered<MemoryBackend> {
         self.0.is_join_progressing()
     }
 
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.0.is_join_waiting_for_lease()
+    }
+
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         self.0.missing_settings(join).await
     }

@@ -128,6 +128,10 @@ impl Membership for Loopback {
         self.latest().is_join_progressing()
     }
 
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.latest().is_join_waiting_for_lease()
+    }
+
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         self.latest().missing_settings(join).await
     }

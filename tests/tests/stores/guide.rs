@@ -32,7 +32,7 @@ fn commands<'a>(page: &'a str, command: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 /// Sends the request that `curl` would send with these arguments, and returns the body of the response.
-async fn curl(arguments: &str) -> Result<String, String> {
+pub(crate) async fn curl(arguments: &str) -> Result<String, String> {
     let (options, url) = arguments.rsplit_once(' ').unwrap_or(("", arguments));
     let (address, path) = url.split_once('/').unwrap();
     let method = if options.is_empty() { "GET" } else { "POST" };

@@ -97,6 +97,8 @@ mod random_outages;
 #[cfg(test)]
 mod redis;
 #[cfg(test)]
+mod restarts;
+#[cfg(test)]
 mod restored;
 #[cfg(test)]
 mod rotation;

@@ -163,6 +163,10 @@ impl Membership for Crashable {
         self.backend.is_join_progressing()
     }
 
+    fn is_join_waiting_for_lease(&self) -> bool {
+        self.backend.is_join_waiting_for_lease()
+    }
+
     async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
         self.backend.missing_settings(join).await
     }

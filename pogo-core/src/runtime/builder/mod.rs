@@ -5,6 +5,7 @@
 mod admission;
 mod compatibility;
 mod durability;
+mod early_start;
 mod isolation;
 mod jobs;
 mod load;
@@ -22,6 +23,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 use self::admission::Admission;
 use crate::{
@@ -43,7 +45,10 @@ use crate::{
             startup::{Plan, launch},
         },
         error::StartError,
-        handle::{declared::DeclaredSet, supervisor::Supervisor},
+        handle::{
+            declared::DeclaredSet, entity_support::detached, stop_signal::are_signals_discarded,
+            supervisor::Supervisor,
+        },
         messages::command::Command,
         operations::{
             polled_list::{Configure, Poller},
@@ -120,6 +125,8 @@ pub struct Builder<B> {
     request_timeout: Option<Duration>,
     abort_past_deadline: bool,
     is_client: bool,
+    /// Whether the caller serves its probes and handles signals while `start` runs.
+    has_own_startup: bool,
     backends: PhantomData<fn() -> B>,
 }
 
@@ -211,22 +218,50 @@ impl<B: Backends> Builder<B> {
     /// Children run on the current tokio runtime, unless their kind is [isolated](Self::isolate). Use
     /// [`Supervisor::ready`] to wait until the member is active.
     ///
+    /// On a store, a process that restarts after a crash joins only once the lease of its predecessor has expired. This
+    /// method checks the member and returns without that wait, so that a service can answer HTTP. Requests then wait for the
+    /// join, and their timeouts begin after it. If the join still fails, the member stops, and
+    /// [`Supervisor::shutdown_requested`] returns the error.
+    ///
+    /// A member with an explicit [`name`](Self::name) and no listener for calls does wait, because it cannot tell whether the
+    /// other process is running.
+    ///
     /// # Errors
     /// Returns [`StartError`] if a setting is invalid or the join fails. The member has then taken no child, and nothing is left running.
+    ///
+    /// The first process of a container ignores SIGTERM unless it has a handler. In that process, this method installs the
+    /// handlers, and a signal during the join returns [`StartError::Interrupted`].
     ///
     /// # Cancel safety
     /// Dropping the future stops everything that it started.
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
-        let (plan, admission) = self.plan_with_admission()?;
+        let has_own_startup = self.has_own_startup;
+        let (mut plan, admission) = self.plan_with_admission()?;
         let (role, backend) = (admission.role, admission.membership.name());
 
-        let member = match launch(plan).await {
+        if !has_own_startup {
+            plan.stop_request = are_signals_discarded().then(CancellationToken::new);
+            if role == Role::Voter && admission.membership.capabilities().lease_ttl.is_some() {
+                plan.preflight = Some(early_start::preflight(&plan, admission.clone())?);
+            }
+        }
+
+        let (inner, joined) = match launch(plan).await {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
                 return Err(StartError::NoCluster { backend, waited });
             }
-            inner => Supervisor::new(Arc::new(inner?)),
+            launched => launched?,
         };
+        let member = Supervisor::new(Arc::new(inner));
 
+        if let Some(joined) = joined {
+            member.inner.runtime.spawn(early_start::admit_later(
+                detached(&member),
+                admission,
+                joined,
+            ));
+            return Ok(member);
+        }
         if let Err(error) = admission.check(&member.over()).await {
             member.shutdown().await;
             return Err(error);
@@ -593,6 +628,7 @@ impl<B: Backends> Builder<B> {
             request_timeout: None,
             abort_past_deadline: false,
             is_client: false,
+            has_own_startup: false,
             backends: PhantomData,
         }
     }
@@ -650,6 +686,8 @@ impl<B: Backends> Builder<B> {
             clock,
             runtime,
             abort_past_deadline: self.abort_past_deadline,
+            preflight: None,
+            stop_request: None,
         };
         Ok((plan, admission))
     }
@@ -911,6 +949,13 @@ fn task_spec(kind: &str, arg: &(impl fmt::Display + Serialize)) -> Result<ChildS
         Ok(args) => Ok(ChildSpec::of_kind(id, kind, args)),
         Err(error) => Err(StartError::Child { id, source: error.into() }),
     }
+}
+
+/// Makes `start` wait for the join in every case, and install no signal handler. The agent answers its probes and
+/// handles signals meanwhile.
+pub const fn with_own_startup<B>(mut builder: Builder<B>) -> Builder<B> {
+    builder.has_own_startup = true;
+    builder
 }
 
 /// Returns `base` with a random suffix.

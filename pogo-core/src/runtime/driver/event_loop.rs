@@ -15,6 +15,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
+use tokio_util::sync::DropGuard;
 
 use super::{
     dispatcher::{Action, Dispatcher, reply_after},
@@ -82,6 +83,13 @@ pub(super) struct Driver {
     pub(super) call_port: watch::Sender<CallPort>,
     /// Submits the initial children. It is spawned once the checks of `Builder::start` have passed.
     pub(super) initial_children: Option<BoxFuture<'static, ()>>,
+    pub(super) held: Option<HeldRequests>,
+}
+
+/// The requests of a member that has started before its join. They wait for the checks that follow the join.
+pub(super) struct HeldRequests {
+    pub(super) commands: Vec<Command>,
+    pub(super) _calls: DropGuard,
 }
 
 enum Trigger {
@@ -110,6 +118,7 @@ impl Driver {
                 Trigger::Notice(notice) => {
                     self.process_burst(notice, Self::notice, Self::on_notice)
                 }
+                Trigger::Command(Command::ChecksPassed) => self.on_checks_passed(),
                 Trigger::Command(command) => self.on_command(command),
                 Trigger::Leave(id) => {
                     self.sessions.request(id, MembershipRequest::Leave);
@@ -286,6 +295,13 @@ impl Driver {
         self.handle(input)
     }
 
+    fn on_checks_passed(&mut self) -> bool {
+        drop(self.initial_children.take().map(tokio::spawn));
+
+        let held = self.held.take().map_or_default(|held| held.commands);
+        std::iter::once(Command::ChecksPassed).chain(held).any(|command| self.on_command(command))
+    }
+
     fn on_command(&mut self, command: Command) -> bool {
         let is_for_call = matches!(
             command,
@@ -295,10 +311,6 @@ impl Driver {
         );
         if is_for_call {
             self.warn_if_calls_fail();
-        }
-
-        if matches!(command, Command::ChecksPassed) {
-            drop(self.initial_children.take().map(tokio::spawn));
         }
 
         let now = self.clock.now().mono;

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// What the application needs from its backend.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the requirements are independent")]
 pub(in crate::runtime) struct Requirements {
     /// The result of comparing the application with the backend's capabilities.

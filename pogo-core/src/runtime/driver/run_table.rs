@@ -128,6 +128,11 @@ impl RunTable {
         self
     }
 
+    /// Records that the backend has rows, so that calls to a sharded kind wait for its shards.
+    pub(super) fn expect_rows(&self, shards: NonZeroU16) {
+        self.registry.homes.connect(self.notices.clone(), self.kinds.host, shards);
+    }
+
     /// Records that the backend has rows, and starts the host if a kind is sharded. A new kind gets `shards` shards.
     pub(in crate::runtime) fn use_rows(
         &mut self,
@@ -136,7 +141,7 @@ impl RunTable {
         seed: u64,
     ) {
         let Some(supervisor) = &self.supervisor else { return };
-        self.registry.homes.connect(self.notices.clone(), self.kinds.host, shards);
+        self.expect_rows(shards);
 
         self.hosting =
             Hosting::new(supervisor.clone(), member, self.notices.clone(), seed).map(Box::new);

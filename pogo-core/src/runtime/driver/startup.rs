@@ -7,18 +7,23 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{self, BoxFuture, LocalBoxFuture},
+};
 use tokio::{
     runtime::{self, Handle},
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     assembly::{Member, Parts, assemble},
+    dispatcher::Dispatcher,
     dropped_runs::DroppedRuns,
-    event_loop::Driver,
+    event_loop::{Driver, HeldRequests},
     monitoring::{
         problem_log::ProblemLog, slow_failover::SlowFailover, story::Story, wait_log::WaitLog,
         watchdog::Watchdog,
@@ -40,9 +45,12 @@ use crate::{
         calls::timer::CallTimer,
         child::kinds::Kinds,
         error::StartError,
-        handle::{declared::DeclaredSet, process_exit::DriverThread, supervisor::Inner},
-        messages::command::Command,
-        operations::shards,
+        handle::{
+            declared::DeclaredSet, process_exit::DriverThread, stop_signal::forward_stop_signal,
+            supervisor::Inner,
+        },
+        messages::{command::Command, notice::Notice},
+        operations::{reachability::CallPort, shards},
         primitives::{clock::MemberClock, fifo_watch},
     },
     spec::ChildSpec,
@@ -64,13 +72,20 @@ pub(in crate::runtime) struct Plan {
     /// The runtime on which children are spawned.
     pub(in crate::runtime) runtime: Handle,
     pub(in crate::runtime) abort_past_deadline: bool,
+    /// Runs beside the join. If it finishes first, the start returns without a session, or with the error.
+    pub(in crate::runtime) preflight: Option<BoxFuture<'static, Result<(), StartError>>>,
+    /// If this is set, the thread installs the signal handlers, and cancels it at a stop signal.
+    pub(in crate::runtime) stop_request: Option<CancellationToken>,
 }
 
-/// The channel that returns the startup result to the builder.
-type Report = oneshot::Sender<Result<Inner, StartError>>;
+/// A member's handle. If the member has not joined yet, the receiver resolves once it has.
+type Launched = (Inner, Option<oneshot::Receiver<()>>);
 
-/// Starts the thread and waits for the join.
-pub(in crate::runtime) async fn launch(plan: Plan) -> Result<Inner, StartError> {
+/// The channel that returns the startup result to the builder.
+type Report = oneshot::Sender<Result<Launched, StartError>>;
+
+/// Starts the thread and waits for the join or the [preflight](Plan::preflight).
+pub(in crate::runtime) async fn launch(plan: Plan) -> Result<Launched, StartError> {
     warn_where_panics_abort();
     let (report, started) = oneshot::channel();
     thread::Builder::new()
@@ -97,8 +112,9 @@ pub(in crate::runtime) async fn launch_in_virtual_time(
     plan.clock = Arc::clone(&clock);
 
     let session = plan.requirements.join(&mut plan.joiner).await?;
-    let (driver, inner) = new_driver(plan, session, Some(MemberClock(clock)));
-    Ok((inner, driver.run().map(drop).boxed()))
+    // A start in virtual time makes no checks.
+    let (unjoined, inner) = Unjoined::new(plan, false, Some(MemberClock(clock)));
+    Ok((inner, unjoined.into_driver(session).run().map(drop).boxed()))
 }
 
 fn drive(plan: Plan, report: Report) {
@@ -116,96 +132,217 @@ fn drive(plan: Plan, report: Report) {
 }
 
 async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
-    let joined = tokio::select! {
-        joined = plan.requirements.join(&mut plan.joiner) => joined,
+    let membership = Arc::clone(&plan.joiner.membership);
+    let stop_request = plan.stop_request.clone();
+    let preflight = plan.preflight.take().unwrap_or_else(|| future::pending().boxed());
+    if let Some(request) = &stop_request {
+        forward_stop_signal(request.clone());
+    }
+
+    let mut joining = first_join(&mut plan);
+    let interrupted = stop_request.unwrap_or_default();
+    let outcome = tokio::select! {
+        biased;
+        () = interrupted.cancelled() => Err(StartError::Interrupted),
+        joined = &mut joining => joined.map(Some),
+        checked = preflight => checked.map(|()| None),
         () = report.closed() => return None,
     };
-    let membership = Arc::clone(&plan.joiner.membership);
-    let (driver, mut inner) = match joined {
-        Ok(session) => new_driver(plan, session, None),
+    let joined = match outcome {
+        Ok(joined) => joined,
         Err(error) => {
             drop(report.send(Err(error)));
             return None;
         }
     };
 
+    let awaits_checks = joined.as_ref().is_none_or(|(session, _)| may_be_refused(&plan, session));
+    let (mut unjoined, mut inner) = Unjoined::new(plan, awaits_checks, None);
     // An in-memory cluster ends with the process, so no other member would benefit from a wait.
     if membership.name() != memory::NAME {
         inner.awaited_driver = Some(DriverThread::new(inner.ready.clone()));
     }
 
-    // If the caller stopped waiting, this drops the only handle and the driver leaves immediately.
-    drop(report.send(Ok(inner)));
+    // If the caller stopped waiting, the report drops the only handle and the driver leaves immediately.
+    let driver = if let Some((session, joiner)) = joined {
+        unjoined.plan.joiner = joiner;
+        let driver = unjoined.into_driver(session);
+        drop(report.send(Ok((inner, None))));
+        driver
+    } else {
+        let (has_joined, joined) = oneshot::channel();
+        let held = unjoined.anticipate();
+        drop(report.send(Ok((inner, Some(joined)))));
+
+        let Some(session) = unjoined.wait(joining, held).await else {
+            return Some(unjoined.dispatcher.ready);
+        };
+        let driver = unjoined.into_driver(session);
+        let _sent = has_joined.send(());
+        driver
+    };
+
     let ended = Box::pin(driver.run()).await;
     let _flushed = timeout(FLUSH_TIMEOUT, membership.flush()).await;
     Some(ended)
 }
 
-fn new_driver(
-    mut plan: Plan,
-    session: Session,
-    virtual_clock: Option<MemberClock>,
-) -> (Driver, Inner) {
-    let me = session.me.clone();
-    let seed = plan.joiner.seed;
-    let (command_sender, commands) = mpsc::unbounded_channel();
-    let (notice_sender, notices) = mpsc::unbounded_channel();
+/// The first join. It also returns the joiner, whose name it may have changed.
+type FirstJoin = LocalBoxFuture<'static, Result<(Session, Joiner), StartError>>;
 
-    // A start in virtual time makes no checks.
-    plan.config.awaits_checks = virtual_clock.is_none() && may_be_refused(&plan, &session);
-    let initial_children = submit_or_defer_initial(&mut plan, &command_sender);
+fn first_join(plan: &mut Plan) -> FirstJoin {
+    let mut requirements = std::mem::take(&mut plan.requirements);
+    let mut joiner = plan.joiner.clone();
+    Box::pin(async move {
+        let session = requirements.join(&mut joiner).await?;
+        Ok((session, joiner))
+    })
+}
 
-    let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
-        .simulated(virtual_clock.is_some())
-        .abort_past_deadline(plan.abort_past_deadline);
-    let capabilities = plan.joiner.membership.capabilities();
+/// The parts of a driver that need no session.
+struct Unjoined {
+    plan: Plan,
+    runs: RunTable,
+    dispatcher: Dispatcher,
+    commands: mpsc::UnboundedReceiver<Command>,
+    held: Option<HeldRequests>,
+    notices: mpsc::UnboundedReceiver<Notice>,
+    call_port: watch::Sender<CallPort>,
+    initial_children: Option<BoxFuture<'static, ()>>,
+}
 
-    let is_simulated = virtual_clock.is_some();
-    let parts = Parts {
-        commands: command_sender,
-        sets: plan.sets.into_iter().map(|set| (set, seed)).collect(),
-        clock: virtual_clock,
-        call_timer: if is_simulated { CallTimer::by(plan.runtime) } else { CallTimer::default() },
-        scope: Some(plan.joiner.join.scope.clone()),
-        drain_timeout: capabilities.drain_timeout,
-        background: Handle::current(),
-    };
-    let Member { supervisor, dispatcher, call_port } = assemble(&runs, parts);
+impl Unjoined {
+    fn new(
+        mut plan: Plan,
+        awaits_checks: bool,
+        virtual_clock: Option<MemberClock>,
+    ) -> (Self, Inner) {
+        let seed = plan.joiner.seed;
+        let (command_sender, commands) = mpsc::unbounded_channel();
+        let (notice_sender, notices) = mpsc::unbounded_channel();
 
-    let mut inner = Inner::clone(&supervisor.inner);
-    inner.detached = Some(Arc::clone(&supervisor.inner));
+        plan.config.awaits_checks = awaits_checks;
+        let initial_children = submit_or_defer_initial(&mut plan, &command_sender);
 
-    let mut runs = runs.with_supervisor(supervisor);
-    if session.records.rows().is_some() {
-        plan.config.sharded_kinds = inner.kinds.sharded().map(|(kind, _)| kind.clone()).collect();
-        runs.use_rows(me.name.clone(), shards::count_on(plan.joiner.membership.name()), seed);
+        let is_simulated = virtual_clock.is_some();
+        let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
+            .simulated(is_simulated)
+            .abort_past_deadline(plan.abort_past_deadline);
+
+        let parts = Parts {
+            commands: command_sender,
+            sets: plan.sets.iter().map(|set| (Arc::clone(set), seed)).collect(),
+            clock: virtual_clock,
+            call_timer: if is_simulated {
+                CallTimer::by(plan.runtime.clone())
+            } else {
+                CallTimer::default()
+            },
+            scope: Some(plan.joiner.join.scope.clone()),
+            drain_timeout: plan.joiner.membership.capabilities().drain_timeout,
+            background: Handle::current(),
+        };
+        let Member { supervisor, dispatcher, call_port } = assemble(&runs, parts);
+
+        let mut inner = Inner::clone(&supervisor.inner);
+        inner.detached = Some(Arc::clone(&supervisor.inner));
+        if let Some(request) = plan.stop_request.take() {
+            inner.facts.start.stop_request.get_or_init(|| request);
+        }
+
+        let runs = runs.with_supervisor(supervisor);
+        let unjoined = Self {
+            plan,
+            runs,
+            dispatcher,
+            commands,
+            held: None,
+            notices,
+            call_port,
+            initial_children,
+        };
+        (unjoined, inner)
     }
 
-    let driver = Driver {
-        node: Node::new(plan.config, plan.joiner.join.boot, seed, plan.clock.now()),
-        quorums: QuorumFences::new(Arc::clone(&plan.clock)),
-        clock: plan.clock,
-        rng: Rng::new(seed),
-        slow_failover: SlowFailover::new(&capabilities),
-        capabilities,
-        me,
-        sessions: SessionManager::new(plan.joiner, session),
-        runs,
-        listener: None,
-        leaving: JoinSet::new(),
-        notices,
-        dropped_runs: DroppedRuns::default(),
-        commands,
-        dispatcher,
-        waits: WaitLog::default(),
-        story: Story::default(),
-        watchdog: Watchdog::default(),
-        lacks_listener: false,
-        call_port,
-        initial_children,
-        problems: ProblemLog::default(),
-    };
-    (driver, inner)
+    /// Gives the handles what they would otherwise learn from the join, and delays their calls.
+    fn anticipate(&self) -> HeldRequests {
+        let Joiner { membership, join, .. } = &self.plan.joiner;
+        let capabilities = membership.capabilities();
+        if capabilities.rows {
+            self.runs.expect_rows(shards::count_on(membership.name()));
+        }
+
+        self.dispatcher.facts.anticipate(join.boot, capabilities);
+        HeldRequests { commands: Vec::new(), _calls: self.dispatcher.router.delay_until_joined() }
+    }
+
+    /// Holds the commands of the handles until the join has ended. Returns `None` after a failure or a shutdown.
+    async fn wait(&mut self, mut joining: FirstJoin, mut held: HeldRequests) -> Option<Session> {
+        let outcome = loop {
+            tokio::select! {
+                biased;
+                outcome = &mut joining => break outcome,
+                command = self.commands.recv() => match command {
+                    None | Some(Command::Shutdown) => return None,
+                    Some(command) => held.commands.push(command),
+                },
+            }
+        };
+
+        let start = &self.dispatcher.facts.start;
+        let (session, joiner) = outcome.map_err(|error| start.refuse(error)).ok()?;
+        self.held = Some(held);
+        self.plan.joiner = joiner;
+        Some(session)
+    }
+
+    fn into_driver(self, session: Session) -> Driver {
+        let Self {
+            mut plan,
+            mut runs,
+            dispatcher,
+            commands,
+            held,
+            notices,
+            call_port,
+            initial_children,
+        } = self;
+        let me = session.me.clone();
+        let seed = plan.joiner.seed;
+        let capabilities = plan.joiner.membership.capabilities();
+
+        if session.records.rows().is_some() {
+            plan.config.sharded_kinds =
+                plan.kinds.sharded().map(|(kind, _)| kind.clone()).collect();
+            runs.use_rows(me.name.clone(), shards::count_on(plan.joiner.membership.name()), seed);
+        }
+
+        Driver {
+            node: Node::new(plan.config, plan.joiner.join.boot, seed, plan.clock.now()),
+            quorums: QuorumFences::new(Arc::clone(&plan.clock)),
+            clock: plan.clock,
+            rng: Rng::new(seed),
+            slow_failover: SlowFailover::new(&capabilities),
+            capabilities,
+            me,
+            sessions: SessionManager::new(plan.joiner, session),
+            runs,
+            listener: None,
+            leaving: JoinSet::new(),
+            notices,
+            dropped_runs: DroppedRuns::default(),
+            commands,
+            dispatcher,
+            waits: WaitLog::default(),
+            story: Story::default(),
+            watchdog: Watchdog::default(),
+            lacks_listener: false,
+            call_port,
+            initial_children,
+            held,
+            problems: ProblemLog::default(),
+        }
+    }
 }
 
 /// Submits the initial children. If the member may still be refused, returns the future that does so instead.

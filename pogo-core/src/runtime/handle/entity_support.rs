@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::supervisor::Supervisor;
+use super::{start_state::StartState, supervisor::Supervisor};
 use crate::{
     LOG,
     id::{BootId, ChildId},
@@ -29,6 +29,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct SharedFacts {
     joined: OnceLock<(BootId, Capabilities)>,
+    pub(in crate::runtime) start: StartState,
     has_logged_forks: OnceLock<()>,
     /// The number of holds that this member has requested (R41).
     pub(in crate::runtime) holds: AtomicU64,
@@ -48,6 +49,11 @@ impl SharedFacts {
         {
             self.has_logged_forks.get_or_init(|| tracing::warn!(target: LOG, "{notice}"));
         }
+    }
+
+    /// Sets the facts of a member that starts before its join, so that its requests need not wait for them.
+    pub(in crate::runtime) fn anticipate(&self, boot: BootId, backend: Capabilities) {
+        self.joined.get_or_init(|| (boot, backend));
     }
 
     pub(in crate::runtime) fn backend(&self) -> Option<&Capabilities> {

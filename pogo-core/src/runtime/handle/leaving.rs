@@ -1,9 +1,10 @@
 //! Waiting for the end of a member, and leaving the cluster.
 
 use std::{
-    future::{Future, IntoFuture},
+    future::{Future, IntoFuture, pending},
     io,
     pin::Pin,
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,7 +23,7 @@ impl<B> Supervisor<B> {
     /// signal handlers, so these signals no longer end the process. The future keeps the member alive.
     ///
     /// # Errors
-    /// Fails if the operating system refuses a signal handler. The member has not left.
+    /// Fails as [`shutdown_requested`](Self::shutdown_requested) does, and then does not leave.
     ///
     /// # Panics
     /// Panics unless it is called within a tokio runtime that has I/O enabled, such as that of `#[tokio::main]`.
@@ -59,6 +60,9 @@ impl<B> Supervisor<B> {
     /// # Errors
     /// Fails if the operating system refuses a signal handler. The supervisor keeps running.
     ///
+    /// Also fails if the member has [started before its join](crate::runtime::Builder::start), and that join has failed.
+    /// The supervisor has then stopped.
+    ///
     /// # Panics
     /// Panics unless it is called within a tokio runtime that has I/O enabled, such as that of `#[tokio::main]`.
     ///
@@ -79,13 +83,23 @@ impl<B> Supervisor<B> {
     pub fn shutdown_requested(&self) -> impl Future<Output = io::Result<()>> + Send + use<B> {
         let signal = stop_signal();
         let stopped = self.stopped();
+        let facts = Arc::clone(&self.inner.facts);
+
         async move {
             let signal = signal?;
+            let earlier_signal = async {
+                match facts.start.stop_request.get() {
+                    Some(request) => request.cancelled().await,
+                    None => pending().await,
+                }
+            };
             tokio::select! {
                 () = signal => {}
+                () = earlier_signal => {}
                 () = stopped => {}
             }
-            Ok(())
+
+            facts.start.refusal().map_or(Ok(()), |error| Err(io::Error::other(error)))
         }
     }
 
@@ -94,8 +108,8 @@ impl<B> Supervisor<B> {
     /// Children that have not moved after the [`drain_timeout`](Self::drain_timeout) are stopped, with their grace
     /// period. Change that time with [`within`](Leaving::within). If a drain is already in progress, the call waits for it.
     ///
-    /// Resolves to the [`DrainReport`]. That is `None` if there was no drain, because the member had already stopped or
-    /// had been evicted. The supervisor has exited in either case.
+    /// Resolves to the [`DrainReport`]. That is `None` if there was no drain, because the member had not joined, had already
+    /// stopped or had been evicted. The supervisor has exited in either case.
     ///
     /// # Cancel safety
     /// Dropping the future does not cancel a drain that has begun.
@@ -157,6 +171,11 @@ impl IntoFuture for Leaving {
     fn into_future(self) -> Self::IntoFuture {
         let Self { member, within } = self;
         Box::pin(async move {
+            if member.inner.router.pending_join().is_some() {
+                member.shutdown().await;
+                return None;
+            }
+
             let report = match member.me().await {
                 Ok(me) => request_drain(&member, &me.id.name, within).await.ok().flatten(),
                 Err(Stopped) => None,

@@ -30,5 +30,6 @@ pub(super) mod events;
 pub(super) mod process_exit;
 pub(super) mod rows;
 pub(super) mod signals;
-mod stop_signal;
+pub(super) mod start_state;
+pub(super) mod stop_signal;
 pub(super) mod supervisor;

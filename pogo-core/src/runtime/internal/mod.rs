@@ -51,6 +51,7 @@ use super::{
     operations::{list_sources, polled_list::Poller, removed_kinds},
 };
 pub use super::{
+    builder::with_own_startup,
     child::{
         entity_support::{
             CommitKind, EntitySettings, commit, confirm, inherited, is_confirmed,
@@ -69,6 +70,7 @@ pub use super::{
         lookup::{is_entity, lookup_child, why_not_in_view},
         members::request_drain,
         signals::{raise, signals},
+        start_state::{late_refusal, pending_join},
     },
     messages::{
         advice::{explain_failure, is_routine},

@@ -12,7 +12,10 @@ use futures_util::{
     FutureExt,
     future::{self, BoxFuture},
 };
-use pogo_core::{node::DrainReport, runtime::Supervisor};
+use pogo_core::{
+    node::DrainReport,
+    runtime::{Supervisor, internal},
+};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 
 use self::{
@@ -65,7 +68,7 @@ pub fn serve_until_shutdown<B>(
 ///
 /// # Errors
 /// Returns [`ServeError`] if a token is invalid, or if the operating system refuses a signal handler. The member has
-/// not left.
+/// not left. Returns [`ServeError::Join`] if the member has started before its join, and that join has failed.
 ///
 /// # Panics
 /// Panics if axum rejects the [`prefix`](Self::prefix), for example because the application already has a route there.
@@ -157,12 +160,17 @@ impl Serving {
             tracing::warn!(target: LOG, ?timeout, "aborting the HTTP requests that have not completed");
             Ok(())
         };
-        tokio::select! {
+        let result = tokio::select! {
             biased;
-            () = serve(self.listener, app, current_stage) => {}
-            result = shutdown => result.map_err(ServeError::Signal)?,
-        }
+            () = serve(self.listener, app, current_stage) => Ok(()),
+            result = shutdown => result,
+        };
         stage.send_replace(Stage::Aborted);
+
+        if let Some(error) = internal::late_refusal(&self.member) {
+            return Err(ServeError::Join(error));
+        }
+        result.map_err(ServeError::Signal)?;
 
         Ok(self.member.leave().within(self.drain_timeout).await)
     }

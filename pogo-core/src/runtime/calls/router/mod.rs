@@ -17,13 +17,15 @@ use std::{
     collections::BTreeMap,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, time::Instant};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
     attempt::AttemptError, dial_failures::DialFailures, pool::Pool, processes::Processes,
@@ -68,6 +70,8 @@ pub(in crate::runtime) struct Router {
     is_leaving: AtomicBool,
     /// Why the backend is degraded, if it is. An owner may then run a child that it cannot report.
     degradation: Mutex<Option<String>>,
+    /// Set if the member has started before its join, and cancelled once it is admitted or has stopped.
+    late_join: OnceLock<CancellationToken>,
 }
 
 impl Router {
@@ -87,7 +91,19 @@ impl Router {
             counter: CallCounter::default(),
             is_leaving: AtomicBool::new(false),
             degradation: Mutex::default(),
+            late_join: OnceLock::new(),
         }
+    }
+
+    /// Delays every call, and the start of its timeout, until the guard is dropped.
+    pub(in crate::runtime) fn delay_until_joined(&self) -> DropGuard {
+        self.late_join.get_or_init(CancellationToken::new).clone().drop_guard()
+    }
+
+    /// Returns a future for the end of [that delay](Self::delay_until_joined), unless it is over.
+    pub(in crate::runtime) fn pending_join(&self) -> Option<BoxFuture<'static, ()>> {
+        let join = self.late_join.get().filter(|join| !join.is_cancelled())?;
+        Some(Box::pin(join.clone().cancelled_owned()))
     }
 
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
@@ -138,6 +154,10 @@ impl Router {
         call: &E,
         within: Duration,
     ) -> Result<Replied<E::Reply>, CallError> {
+        if let Some(join) = self.pending_join() {
+            join.await;
+        }
+
         let began = Instant::now();
         let result = self.send_unmeasured(target, call, began, within).await;
 
