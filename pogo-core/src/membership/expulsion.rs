@@ -8,10 +8,22 @@ pub const CHALLENGE_RECORD: &str = "x";
 pub type ChallengeRecords =
     tokio::sync::watch::Receiver<std::collections::BTreeMap<crate::id::MemberId, bytes::Bytes>>;
 
-/// The sessions whose process has probably exited, although the store still lists them.
+/// The sessions whose process seems to have stopped, although the store still lists them.
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub type Suspects = tokio::sync::watch::Receiver<std::collections::BTreeSet<crate::id::MemberId>>;
+pub type Suspects =
+    tokio::sync::watch::Receiver<std::collections::BTreeMap<crate::id::MemberId, Symptom>>;
+
+/// What a watcher has observed of a suspect.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Symptom {
+    /// It has closed its connections, and refuses new ones.
+    Closed,
+    /// Its connection is open, but it has stopped answering.
+    Silent,
+}
 
 /// The reason why no peer could prove the death of this member's process, if there is one.
 #[cfg(feature = "runtime")]

@@ -47,7 +47,7 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    expulsion::{ChallengeRecords, MissingProof, Suspects},
+    expulsion::{ChallengeRecords, MissingProof, Suspects, Symptom},
     streams::{Duplex, Incoming, Stream, Switchboard, ask_for},
 };
 use crate::{
@@ -329,7 +329,7 @@ pub trait Presence: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Returns the members whose exit this member has observed before their lease has expired. Only the status uses them.
+    /// Returns the members whose exit or silence this member has observed before their lease has expired. Only the status uses them.
     ///
     /// A backend outside this workspace keeps the default. A wrapper forwards the call.
     #[cfg(feature = "runtime")]

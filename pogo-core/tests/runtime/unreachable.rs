@@ -1,7 +1,7 @@
 //! Calls to a member whose port is blocked, closed or missing, in virtual time.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     future::pending,
     sync::{
         Arc,
@@ -18,7 +18,7 @@ use pogo_core::{
     membership::{
         Capabilities, ChallengeRecords, ExpelOutcome, Incoming, Join, MemberStatus, Membership,
         MembershipError, MissingProof, MissingSetting, OwnedUpdate, Presence, Session, Storage,
-        Stream, Suspects, holds::Holds,
+        Stream, Suspects, Symptom, holds::Holds,
     },
     memory::MemoryBackend,
     record::Key,
@@ -42,7 +42,7 @@ struct Firewall {
     attempts: AtomicUsize,
     /// Whether the members have no listener, as on a store with `calls=no`.
     lacks_ports: bool,
-    suspects: watch::Sender<BTreeSet<MemberId>>,
+    suspects: watch::Sender<BTreeMap<MemberId, Symptom>>,
     missing_proof: watch::Sender<Option<&'static str>>,
 }
 
@@ -377,7 +377,7 @@ async fn observed_exit_is_reported_at_once_and_instead_of_failed_calls() {
     let pair = Pair::start(0).await;
     let members = pair.a.members().await.unwrap();
     let others = members.into_iter().filter(|member| !member.is_me);
-    pair.firewall.suspects.send_replace(others.map(|member| member.id).collect());
+    pair.firewall.suspects.send_replace(others.map(|it| (it.id, Symptom::Closed)).collect());
 
     for _ in 0..2 {
         advance(1).await;
@@ -386,7 +386,7 @@ async fn observed_exit_is_reported_at_once_and_instead_of_failed_calls() {
         pair.failed_call(5).await;
     }
 
-    pair.firewall.suspects.send_replace(BTreeSet::new());
+    pair.firewall.suspects.send_replace(BTreeMap::new());
     advance(1).await;
     let [problem] = problems(&pair.a).await.try_into().unwrap();
     assert!(problem.starts_with("b: calls from a fail"), "{problem}");

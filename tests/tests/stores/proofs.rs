@@ -97,6 +97,20 @@ async fn frozen_process_keeps_its_singleton_until_it_is_killed(store: Store) {
     pair.fail_over().await;
 }
 
+async fn thawed_process_logs_its_freeze(store: Store) {
+    let server = store.start().await;
+    let url = store.url_with_calls(&server.endpoints(), "thaw", LONG_LEASE);
+    let pair = Pair::start(&url, &url).await;
+
+    // A member with a run sets a timer at least every 2 s.
+    pair.ash.signal(Signal::STOP);
+    let is_away = || pair.birch.last("runs from").map_or(Ok(()), Err);
+    throughout("the child stays", Duration::from_secs(6), is_away).await;
+
+    pair.ash.signal(Signal::CONT);
+    prints(&pair.ash, "this process was frozen or overloaded").await;
+}
+
 async fn checkpoint_that_arrives_after_the_expulsion_is_refused(store: Store) {
     let server = store.start().await;
     let route = server.route().await;
@@ -218,6 +232,7 @@ on_each_store! {
     etcd: default, redis: default, postgres: default;
     singleton_of_a_killed_process_does_not_wait_for_its_lease,
     frozen_process_keeps_its_singleton_until_it_is_killed,
+    thawed_process_logs_its_freeze,
     checkpoint_that_arrives_after_the_expulsion_is_refused,
     restarted_members_do_not_wait_for_their_leases,
 }

@@ -21,8 +21,8 @@ use super::{
     dispatcher::{Action, Dispatcher, reply_after},
     dropped_runs::DroppedRuns,
     monitoring::{
-        problem_log::ProblemLog, slow_failover::SlowFailover, story::Story, wait_log::WaitLog,
-        watchdog::Watchdog,
+        freezes::Freezes, problem_log::ProblemLog, slow_failover::SlowFailover, story::Story,
+        wait_log::WaitLog, watchdog::Watchdog,
     },
     quorum_fences::QuorumFences,
     run_table::RunTable,
@@ -77,6 +77,7 @@ pub(super) struct Driver {
     pub(super) waits: WaitLog,
     pub(super) story: Story,
     pub(super) watchdog: Watchdog,
+    pub(super) freezes: Freezes,
     pub(super) slow_failover: SlowFailover,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
@@ -159,6 +160,7 @@ impl Driver {
             self.slow_failover.next_check(),
         ];
         let due = timers.into_iter().flatten().min();
+        self.freezes.on_wait(now, due);
         let timer = async {
             match due {
                 Some(at) => sleep(at.since(now)).await,
@@ -172,7 +174,10 @@ impl Driver {
         let drained = self.leaving.join_next().map(|joined| joined?.ok());
         let leave = pin!(some(drained).map(Trigger::Leave));
         let timer = pin!(timer.map(|()| Trigger::Timer));
-        select(&mut self.rng, [session, notice, command, leave, timer]).await
+        let trigger = select(&mut self.rng, [session, notice, command, leave, timer]).await;
+
+        self.freezes.on_wake(self.clock.now().mono, &self.me.name);
+        trigger
     }
 
     /// Fires expired timers. Called between inputs, because under load a timer that is recreated

@@ -25,8 +25,8 @@ use super::{
     dropped_runs::DroppedRuns,
     event_loop::{Driver, HeldRequests},
     monitoring::{
-        problem_log::ProblemLog, slow_failover::SlowFailover, story::Story, wait_log::WaitLog,
-        watchdog::Watchdog,
+        freezes::Freezes, problem_log::ProblemLog, slow_failover::SlowFailover, story::Story,
+        wait_log::WaitLog, watchdog::Watchdog,
     },
     quorum_fences::QuorumFences,
     requirements::Requirements,
@@ -336,6 +336,7 @@ impl Unjoined {
             waits: WaitLog::default(),
             story: Story::default(),
             watchdog: Watchdog::default(),
+            freezes: Freezes::default(),
             lacks_listener: false,
             call_port,
             initial_children,

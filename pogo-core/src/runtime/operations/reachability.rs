@@ -1,6 +1,6 @@
 //! Reports the members that cannot be called (R29).
 //!
-//! A member reports failed calls, the exits that its watches have observed, and its own lack of a call port. It dials only
+//! A member reports failed calls, the exits and freezes that its watches have observed, and its own lack of a call port. It dials only
 //! members that calls have needed, so a cluster without calls needs no connections. A signal carries each report to all
 //! members, because the operator may query any of them.
 
@@ -18,7 +18,7 @@ use crate::{
     LOG,
     id::{ChildId, MemberName},
     invisible::Escaped,
-    membership::{MissingProof, Suspects},
+    membership::{MissingProof, Suspects, Symptom},
     node::{Inspect, Signal},
     runtime::{
         child::reason::shorten,
@@ -37,6 +37,8 @@ const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The start of a report about failed calls. They are only a symptom, whereas the other reports name a cause.
 const FAILED_CALLS: &str = "calls from ";
 const EXITED: &str = "its process has probably exited, because it has closed its connections and refuses new ones; \
+                      its children move once its lease expires, or sooner if it has `failover`";
+const SILENT: &str = "it has stopped answering, so it is frozen, overloaded or cut off; \
                       its children move once its lease expires, or sooner if it has `failover`";
 const NO_PORT: &str = "it has entities or callable children, but no port for calls between members; on a store, \
                        set `calls=auto` instead of `calls=no` in each member's URL";
@@ -60,9 +62,9 @@ pub(in crate::runtime) async fn monitor(
             let report = async {
                 match current {
                     CallPort::Open(suspects, reason) => {
-                        let exits = suspects.map(|suspects| report_exits(&member, suspects));
+                        let suspects = suspects.map(|suspects| report_suspects(&member, suspects));
                         let proof = reason.map(|reason| missing_proof::report(&member, reason));
-                        join(OptionFuture::from(exits), OptionFuture::from(proof)).await;
+                        join(OptionFuture::from(suspects), OptionFuture::from(proof)).await;
                     }
                     CallPort::Missing => report_missing_port(&member).await,
                 }
@@ -86,15 +88,19 @@ pub(in crate::runtime) async fn monitor(
 }
 
 /// Reports each suspect for as long as the backend lists it.
-async fn report_exits(member: &Supervisor<()>, mut suspects: Suspects) {
+async fn report_suspects(member: &Supervisor<()>, mut suspects: Suspects) {
     let mut reports = BTreeMap::new();
 
     loop {
         let current = suspects.borrow_and_update().clone();
-        reports.retain(|suspect, _| current.contains(suspect));
-        for suspect in current.into_iter().take(MAX_REPORTS) {
-            let Some(signal) = signal(&suspect.name, EXITED) else { continue };
-            reports.entry(suspect).or_insert_with(|| raise(member, signal));
+        reports.retain(|(suspect, symptom), _| current.get(suspect) == Some(symptom));
+        for (suspect, symptom) in current.into_iter().take(MAX_REPORTS) {
+            let description = match symptom {
+                Symptom::Closed => EXITED,
+                Symptom::Silent => SILENT,
+            };
+            let Some(signal) = signal(&suspect.name, description) else { continue };
+            reports.entry((suspect, symptom)).or_insert_with(|| raise(member, signal));
         }
 
         if suspects.changed().await.is_err() {

@@ -20,7 +20,10 @@ mod suspicion;
 mod tests;
 pub(super) mod view;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::membership::{Session, Suspects};
@@ -57,7 +60,7 @@ impl Watch {
         let credentials = Arc::clone(&listener.credentials);
         let caller = Caller { boot, credentials, roster: Arc::clone(roster) };
 
-        let (suspect_list, suspects) = tokio::sync::watch::channel(BTreeSet::new());
+        let (suspect_list, suspects) = tokio::sync::watch::channel(BTreeMap::new());
         let view = view.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -111,7 +114,7 @@ async fn watch(
     let dial = || caller.watch(&target.address, target.id.boot);
     let mut changes = view.subscribe();
     let is_suspected = tokio::select! {
-        () = stream::until_suspected(dial, &target) => true,
+        () = stream::until_suspected(dial, &target, suspects) => true,
         _ = changes.wait_for(|it| !it.targets(caller.boot).contains(&target)) => false,
     };
 

@@ -1,4 +1,4 @@
-//! Both ends of a watch stream. It carries only the watcher's keepalives.
+//! Both ends of a watch stream. It carries only the watcher's pings, and their echoes.
 //!
 //! The transport [detects silence](crate::silence). The watcher then replaces the stream, and suspects nothing.
 
@@ -7,17 +7,24 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::membership::{Backoff, Duplex};
+use pogo_core::membership::{Backoff, Duplex, Symptom};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
-use super::view::Target;
+use super::{
+    suspicion::{Entry, SuspectList},
+    view::Target,
+};
 use crate::calls::{CONNECT_TIMEOUT, LOG};
 
-/// Keepalives stop firewalls and proxies from discarding the connection.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A watcher of 0.8.0 sends 0 instead. It answers every byte, so it must get no echo.
+const PING: u8 = 1;
+/// Pings also stop firewalls and proxies from discarding the connection.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The status lists a member as silent once its echo is this late.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The watched member closes a stream that has been silent for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The bounds of the delay between two dials.
@@ -28,13 +35,26 @@ const SILENT_RETRIES: u32 = 5;
 
 /// Keeps an inbound stream open while its watcher is alive.
 pub(in crate::calls) async fn serve(mut stream: impl Duplex) {
-    while let Ok(Ok(_keepalive)) = timeout(IDLE_TIMEOUT, stream.read_u8()).await {}
+    while let Ok(Ok(())) = timeout(IDLE_TIMEOUT, answer(&mut stream)).await {}
+}
+
+async fn answer(stream: &mut impl Duplex) -> io::Result<()> {
+    if stream.read_u8().await? == PING {
+        send_ping(stream).await?;
+    }
+    Ok(())
+}
+
+async fn send_ping(stream: &mut impl Duplex) -> io::Result<()> {
+    stream.write_u8(PING).await?;
+    stream.flush().await
 }
 
 /// Keeps a stream to `target` open. Returns when one has closed, and the next dial has found the member gone.
 pub(super) async fn until_suspected<S: Duplex, F: Future<Output = io::Result<S>>>(
     mut dial: impl FnMut() -> F,
     target: &Target,
+    list: &SuspectList,
 ) {
     let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
     let mut has_closed = false;
@@ -48,7 +68,7 @@ pub(super) async fn until_suspected<S: Duplex, F: Future<Output = io::Result<S>>
                 tracing::debug!(target: LOG, member = %target.id, "watching the member at {}", target.address.escape_debug());
                 backoff.reset();
 
-                let Err(error) = keep_alive(stream).await;
+                let Err(error) = ping(stream, Entry { list, suspect: &target.id }).await;
                 has_closed = suggests_exit(&error);
                 sleep_until(dialled_at + SHORTEST_PAUSE).await;
             }
@@ -66,14 +86,27 @@ pub(super) async fn until_suspected<S: Duplex, F: Future<Output = io::Result<S>>
     }
 }
 
-async fn keep_alive(mut stream: impl Duplex) -> io::Result<!> {
-    loop {
-        if let Ok(received) = timeout(KEEPALIVE_INTERVAL, stream.read_u8()).await {
-            received?;
-        }
+/// Pings the member until the stream fails, and lists it while its echo is late.
+async fn ping(mut stream: impl Duplex, entry: Entry<'_>) -> io::Result<!> {
+    // A member of 0.8.0 never sends an echo.
+    let mut has_echoed = false;
 
-        stream.write_u8(0).await?;
-        stream.flush().await?;
+    loop {
+        let next_ping = Instant::now() + PING_INTERVAL;
+        send_ping(&mut stream).await?;
+
+        let Ok(echo) = timeout(ECHO_TIMEOUT, stream.read_u8()).await else {
+            entry.set(has_echoed.then_some(Symptom::Silent));
+            continue;
+        };
+        echo?;
+        has_echoed = true;
+        entry.set(None);
+
+        // Reading reveals a closed stream at once, and consumes the echoes that follow a freeze.
+        while let Ok(echo) = timeout_at(next_ping, stream.read_u8()).await {
+            echo?;
+        }
     }
 }
 

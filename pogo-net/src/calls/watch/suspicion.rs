@@ -1,8 +1,8 @@
-//! Lists the members that have probably exited but still have a session, for the cluster's status.
+//! Lists the members that have probably exited or frozen but still have a session, for the cluster's status.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
-use pogo_core::id::MemberId;
+use pogo_core::{id::MemberId, membership::Symptom};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -16,7 +16,7 @@ const REDIAL_DELAY: Duration = Duration::from_millis(500);
 /// A store may end a session this long after its lease.
 const EXPIRY_LAG: Duration = Duration::from_secs(2);
 
-pub(super) type SuspectList = watch::Sender<BTreeSet<MemberId>>;
+pub(super) type SuspectList = watch::Sender<BTreeMap<MemberId, Symptom>>;
 
 /// Lists `suspect` until its session ends, a dial succeeds, or it outlasts a lease and so must be alive.
 pub(super) async fn report<S, F: Future<Output = io::Result<S>>>(
@@ -32,7 +32,7 @@ pub(super) async fn report<S, F: Future<Output = io::Result<S>>>(
             if let Ok(Ok(_stream)) = timeout(CONNECT_TIMEOUT, dial()).await {
                 return;
             }
-            entry.insert();
+            entry.set(Some(Symptom::Closed));
         }
     };
 
@@ -46,19 +46,25 @@ pub(super) async fn report<S, F: Future<Output = io::Result<S>>>(
 }
 
 /// A guard that removes a suspect from the list, also if its report is cancelled.
-struct Entry<'a> {
-    list: &'a SuspectList,
-    suspect: &'a MemberId,
+pub(super) struct Entry<'a> {
+    pub(super) list: &'a SuspectList,
+    pub(super) suspect: &'a MemberId,
 }
 
 impl Entry<'_> {
-    fn insert(&self) {
-        self.list.send_if_modified(|suspects| suspects.insert(self.suspect.clone()));
+    pub(super) fn set(&self, symptom: Option<Symptom>) {
+        self.list.send_if_modified(|suspects| {
+            let previous = match symptom {
+                Some(symptom) => suspects.insert(self.suspect.clone(), symptom),
+                None => suspects.remove(self.suspect),
+            };
+            previous != symptom
+        });
     }
 }
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.list.send_if_modified(|suspects| suspects.remove(self.suspect));
+        self.set(None);
     }
 }

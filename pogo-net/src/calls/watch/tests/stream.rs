@@ -6,19 +6,21 @@ use std::{
             self, ConnectionRefused, NotFound, Other, PermissionDenied, TimedOut, UnexpectedEof,
         },
     },
-    pin::Pin,
+    pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
 };
 
+use pogo_core::membership::Symptom;
 use tokio::{
-    io::{AsyncRead, ReadBuf, duplex, join, sink},
-    time::timeout,
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf, duplex, join, sink},
+    time::{sleep, timeout},
 };
 
 use super::id;
 use crate::calls::watch::{
     stream::{serve, until_suspected},
+    suspicion::SuspectList,
     view::Target,
 };
 
@@ -39,7 +41,7 @@ async fn is_suspected(dials: &[Result<(), ErrorKind>]) -> bool {
         }
     };
 
-    timeout(LONG, until_suspected(dial, &target())).await.is_ok()
+    timeout(LONG, until_suspected(dial, &target(), &SuspectList::default())).await.is_ok()
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,10 +62,49 @@ async fn stream_stays_open_only_while_its_watcher_sends_keepalives() {
     tokio::spawn(serve(theirs));
     let mut stream = Some(ours);
     let dial = || ready(stream.take().ok_or_else(|| ConnectionRefused.into()));
-    timeout(LONG, until_suspected(dial, &target())).await.unwrap_err();
+    timeout(LONG, until_suspected(dial, &target(), &SuspectList::default())).await.unwrap_err();
 
     let (_silent, theirs) = duplex(8);
     timeout(LONG, serve(theirs)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_is_listed_as_silent_only_while_it_is_frozen_after_an_echo() {
+    let (ours, theirs) = duplex(64);
+    let mut stream = Some(ours);
+    let dial = || ready(stream.take().ok_or_else(|| ConnectionRefused.into()));
+    let list = SuspectList::default();
+    let symptom = || list.borrow().get(&id(0)).copied();
+
+    // The member runs only while `serving` is polled.
+    let script = async {
+        let period = Duration::from_millis(3500);
+        let mut serving = pin!(serve(theirs));
+        sleep(period).await;
+        assert_eq!(symptom(), None, "a member of 0.8.0 is no suspect");
+
+        for _ in 0..2 {
+            timeout(period, &mut serving).await.unwrap_err();
+            assert_eq!(symptom(), None);
+            sleep(period).await;
+            assert_eq!(symptom(), Some(Symptom::Silent));
+        }
+    };
+
+    let target = target();
+    tokio::select! {
+        () = until_suspected(dial, &target, &list) => panic!("silence is no evidence of an exit"),
+        () = script => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keepalive_of_the_previous_release_gets_no_echo() {
+    let (mut ours, theirs) = duplex(8);
+    tokio::spawn(serve(theirs));
+
+    ours.write_u8(0).await.unwrap();
+    timeout(Duration::from_secs(5), ours.read_u8()).await.unwrap_err();
 }
 
 /// The reading half of a stream that has failed.
@@ -90,7 +131,7 @@ async fn silent_stream_is_replaced_and_is_no_evidence_of_an_exit() {
         let mut streams = failures.iter().map(|kind| join(Failed(*kind), sink()));
         let dial = || ready(streams.next().ok_or_else(|| ConnectionRefused.into()));
 
-        let result = timeout(LONG, until_suspected(dial, &target())).await;
+        let result = timeout(LONG, until_suspected(dial, &target(), &SuspectList::default())).await;
         assert_eq!(result.is_ok(), is_suspected, "{failures:?}");
     }
 }

@@ -1,7 +1,7 @@
 use std::{cell::Cell, future::ready, io::ErrorKind, time::Duration};
 
 use pogo_core::{
-    membership::{DownReason, Event},
+    membership::{DownReason, Event, Symptom},
     store::lock,
 };
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ async fn suspect_is_listed_within_a_second_and_until_its_fate_is_known() {
             pass(second / 4).await;
             assert!(list.borrow().is_empty(), "a member that is leaving needs no report");
             pass(second / 2).await;
-            assert!(list.borrow().contains(&suspect));
+            assert_eq!(list.borrow().get(&suspect), Some(&Symptom::Closed));
 
             match ending {
                 Ending::SessionEnds => {

@@ -137,10 +137,10 @@ fn cause_of(reason: &StopReason, node: Inspect<'_>) -> &'static str {
         StopReason::Moving { .. } => "planned move",
         StopReason::Draining | StopReason::SupervisorStopped => "this member is leaving",
         StopReason::OwnershipLost if node.has_store() => {
-            "this member could not renew its lease in the store"
+            "this member could not renew its lease in time"
         }
         StopReason::OwnershipLost => "this member lost its quorum",
-        StopReason::Superseded => "a duplicate runs on another member",
+        StopReason::Superseded => "another member runs it too, as after a freeze or a partition",
         StopReason::Restarted => "restart",
         StopReason::Idle => "idle",
         StopReason::Paused => "paused",
