@@ -163,7 +163,9 @@ async fn restarted_members_do_not_wait_for_their_leases(store: Store) {
         any_prints(&first, "acts at").await;
 
         // Dropping a process waits for its end.
-        first.iter().for_each(|process| process.signal(Signal::KILL));
+        for process in &first {
+            process.signal(Signal::KILL);
+        }
         drop(first);
 
         let started_at = Instant::now();

@@ -208,7 +208,7 @@ impl Node {
         };
         if claims < required {
             let opt_in = if claims == Guarantee::BestEffort {
-                ", or set `accept_best_effort_claims`, or on PostgreSQL `lossless=yes`"
+                ", or set `accept_best_effort_claims`, or on PostgreSQL use `fsync` and a synchronous standby"
             } else {
                 ""
             };

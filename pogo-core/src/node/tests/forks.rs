@@ -5,7 +5,7 @@ use super::{
     requests::without_cas,
     *,
 };
-use crate::node::wire::state_key;
+use crate::{node::wire::state_key, spec::Exclusivity};
 
 /// Returns an isolated node that has created `x` after `launched` seconds, and written so many checkpoints.
 fn isolated(launched: u64, checkpoints: u64, state: &'static [u8]) -> TestNode {

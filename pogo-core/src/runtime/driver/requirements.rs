@@ -11,7 +11,6 @@ use crate::{
 
 /// What the application needs from its backend.
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "the requirements are independent")]
 pub(in crate::runtime) struct Requirements {
     /// The result of comparing the application with the backend's capabilities.
     pub(in crate::runtime) unmet: Option<StartError>,

@@ -258,14 +258,14 @@ fn outcome(key: &str, (hosts, failing): (usize, usize), quorum: u32) -> PutOutco
         (MembershipRequest::Put(puts), Some(size)) => MembershipRequest::PutToQuorum(puts, size),
         (request, _) => request,
     };
-    match net.ask(0, request).1 {
-        Answer::Put(mut outcomes) => outcomes.remove(0),
-        Answer::Failed(pogo_core::membership::MembershipError::Ambiguous { .. }) => {
-            assert!(super::records(&net, 0).contains(&key.to_owned()), "the writer must know it");
-            PutOutcome::Ambiguous
-        }
-        answer => panic!("{answer:?}"),
+    let answer = net.ask(0, request).1;
+    if let Answer::Failed(pogo_core::membership::MembershipError::Ambiguous { .. }) = answer {
+        assert!(super::records(&net, 0).contains(&key.to_owned()), "the writer must know it");
+        return PutOutcome::Ambiguous;
     }
+
+    let Answer::Put(mut outcomes) = answer else { panic!("{answer:?}") };
+    outcomes.remove(0)
 }
 
 #[test]

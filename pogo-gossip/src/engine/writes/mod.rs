@@ -398,7 +398,9 @@ fn conclude(
             let error = MembershipError::Ambiguous { backend, reason };
             Resolution::Ambiguous { call, error, records: write.payload.current_records(shared) }
         }
-        waiter => Resolution::Answer(waiter, write.payload.answer(shared, lacks_disks)),
+        waiter @ (Waiter::Call(_) | Waiter::Name(..) | Waiter::Nobody) => {
+            Resolution::Answer(waiter, write.payload.answer(shared, lacks_disks))
+        }
     }
 }
 

@@ -18,7 +18,8 @@
 //!
 //! Only keepalives follow, because an unread byte would turn the FIN into a reset.
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::{

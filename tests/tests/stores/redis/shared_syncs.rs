@@ -34,7 +34,7 @@ async fn deposit_until(wallet: &EntityRef<Wallet>, end: Instant) -> u32 {
 
 /// Lets each writer change its own entity, and returns the syncs for each acknowledged write.
 async fn measure(member: &Supervisor, trace: &Path, writers: usize) -> f64 {
-    let wallet = |number| Wallet::named(member, &format!("{writers}-{number}")).unwrap();
+    let wallet = |number| Wallet::named(member, format!("{writers}-{number}")).unwrap();
     let wallets: Vec<_> = (0..writers).map(wallet).collect();
     let run_for = async |time: Duration| -> u32 {
         let end = Instant::now() + time;
@@ -44,10 +44,10 @@ async fn measure(member: &Supervisor, trace: &Path, writers: usize) -> f64 {
     // The first write creates the entity.
     run_for(Duration::ZERO).await;
     let (began, earlier_syncs) = (Instant::now(), count_syncs(trace));
-    let writes = f64::from(run_for(Duration::from_secs(by_tier(1, 10))).await);
+    let acknowledged = f64::from(run_for(Duration::from_secs(by_tier(1, 10))).await);
 
-    let rate = writes / began.elapsed().as_secs_f64();
-    let syncs_per_write = f64::from(count_syncs(trace) - earlier_syncs) / writes;
+    let rate = acknowledged / began.elapsed().as_secs_f64();
+    let syncs_per_write = f64::from(count_syncs(trace) - earlier_syncs) / acknowledged;
     println!("{writers} writers: {rate:.0} writes/s, {syncs_per_write:.3} syncs per write");
     syncs_per_write
 }

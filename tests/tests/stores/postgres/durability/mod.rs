@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use pogo::{Builder, ChildContext, Exit, Supervisor};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::{PostgresServer, tables::Wallet};
 use crate::{supervisors::SCOPE, wait::eventually};
@@ -35,13 +36,13 @@ fn url(hosts: &[&str], query: &str) -> String {
 /// A member with an entity of each sort and a singleton.
 struct Service {
     member: Supervisor,
-    /// Has a further reference while the singleton runs on this member.
-    runs: Arc<Arc<()>>,
+    /// Has a receiver while the singleton runs on this member.
+    runs: watch::Sender<()>,
 }
 
 impl Service {
     async fn start(name: &str, hosts: &[&str], query: &str) -> Self {
-        let runs = Arc::default();
+        let runs = watch::Sender::default();
         let builder = Supervisor::builder(SCOPE).backend(url(hosts, query)).name(name);
         let builder = with_singleton(builder, &runs).kind(Wallet::kind()).kind(Card::kind());
 
@@ -51,7 +52,7 @@ impl Service {
     }
 
     fn runs_singleton(&self) -> bool {
-        Arc::strong_count(&*self.runs) > 1
+        self.runs.receiver_count() > 0
     }
 
     /// Adds `cents` to both entities, and returns their balances.
@@ -86,10 +87,10 @@ impl Service {
     }
 }
 
-fn with_singleton(builder: Builder, runs: &Arc<Arc<()>>) -> Builder {
-    let runs = Arc::clone(runs);
+fn with_singleton(builder: Builder, runs: &watch::Sender<()>) -> Builder {
+    let runs = runs.clone();
     builder.singleton("relay", move |cx: ChildContext| {
-        let run = Arc::clone(&*runs);
+        let run = runs.subscribe();
         async move {
             cx.stopping().await;
             drop(run);

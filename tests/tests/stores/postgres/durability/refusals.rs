@@ -27,7 +27,9 @@ async fn assert_refused(server: &PostgresServer, remedies: &[&str]) {
         assert_names(&error, &[remedies, &["`accept_loss=yes`"]].concat());
     }
 
-    let singleton = |query| with_singleton(builder(server, query), &Arc::default()).start();
+    let singleton = |query| {
+        with_singleton(builder(server, query), &tokio::sync::watch::Sender::default()).start()
+    };
     let error = singleton("").await.unwrap_err();
     assert_matches!(error, StartError::MayLoseClaims { .. });
     assert_names(&error, &[remedies, &["`accept_best_effort_claims=yes`"]].concat());
