@@ -1,6 +1,6 @@
 //! The servers that a member refuses, and the remedies that it names.
 
-use std::{assert_matches, sync::Arc};
+use std::assert_matches;
 
 use pogo::{Builder, StartError, Supervisor};
 
