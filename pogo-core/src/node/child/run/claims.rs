@@ -22,17 +22,18 @@ pub(in crate::node) fn on_claim_outcome(view: &mut ChildView<'_>, outcome: Claim
         ClaimChange::Granted => {
             // Publish that the wait is over before launching. Otherwise peers would not attribute a
             // member crash to this start (R11).
-            let was_refused =
-                view.child.local().is_some_and(|local| local.extras().waits_for.is_some());
+            let local = view.child.local();
+            let was_refused = local.is_some_and(|local| local.extras().waits_for.is_some());
+            let has_read = local.is_some_and(|local| local.state.loading().has_requested_read());
             on_claim_error(view, None);
+
+            // Another member may have run the child before this grant, and the feed may not show its state yet.
             view.child.change_needs(|needs| {
                 needs.claim = false;
                 needs.report |= was_refused;
-                needs.state |= was_refused;
+                needs.state |= was_refused || has_read;
             });
-
-            // Another member may have run the child during the wait, and the feed may not show its state yet.
-            if was_refused && view.child.needs().is_some() {
+            if view.child.needs().is_some_and(|needs| needs.state) {
                 state::read(view);
             }
             view.push(Effect::ReportChanged);

@@ -1,7 +1,7 @@
 //! Prepares and launches runs.
 //!
 //! A run may first need a published `Starting` report (R11), an at-most-once start marker (R5), a
-//! claim (R18) and its state (R9). These are requested concurrently.
+//! claim (R18) and its state (R9). These are requested concurrently, except that the state is read only under the claim.
 
 use std::sync::Arc;
 
@@ -109,7 +109,8 @@ pub(super) fn prepare_again(view: &mut ChildView<'_>) {
 pub(super) fn await_needs(view: &mut ChildView<'_>, needs: Needs, note: &'static str) {
     set_phase(view, Phase::Preparing(needs), note);
 
-    if needs.state {
+    // Until the claim is granted, another member can still store a newer state.
+    if needs.state && !needs.claim {
         state::read(view);
     }
     if needs.claim {

@@ -27,7 +27,7 @@ impl InstanceState {
         self.machines.as_deref().unwrap_or(&UNUSED)
     }
 
-    pub(super) fn loading(&self) -> &Loading {
+    pub(in crate::node::child) fn loading(&self) -> &Loading {
         &self.machines().loading
     }
 
