@@ -20,7 +20,8 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 /// The first checkpoint of a quorum child.
-const QUORUM_STATE: &str = "\x01\x01k\x01\x00\x017\x01\x00\x01\x01\x00\x01\x01\x01\x01\x01\x00\x00";
+const QUORUM_STATE: &str =
+    "\x01\x01k\x01\x00\x017\x01\x00\x00\x01\x01\x00\x01\x01\x01\x01\x01\x00\x00";
 
 /// Starts a member with an empty data directory that wants to vote.
 fn boot(net: &mut Net, host: usize, seeds: Range<usize>, quorum: u32) {
