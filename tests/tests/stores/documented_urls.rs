@@ -120,7 +120,7 @@ async fn readme_example_prints_the_remedy_for_a_taken_port_or_name() {
 #[tokio::test]
 async fn readme_example_logs_that_it_waits_for_a_seed_or_a_store() {
     let [_, second] = urls_in(CRATE_README);
-    prints(&Process::start("quick_start", &[&second]), "start another member").await;
+    prints(&Process::start("quick_start", &[&second]), "start those seeds").await;
     let store = format!("etcd://{}", free_address().unwrap());
     prints(&Process::start("quick_start", &[&store]), "is etcd running there").await;
 }

@@ -73,19 +73,11 @@ async fn pogo(api: &str, arguments: &str) -> String {
     output(command).await.unwrap()
 }
 
-/// Returns the value of the shell word `url`, after the guide's line that prepares it.
-async fn expand(url: &str, database: &str) -> String {
-    let preparation = PAGE.lines().find(|line| line.starts_with("case $DATABASE_URL")).unwrap();
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("{preparation}\necho {url}")]).env("DATABASE_URL", database);
-    output(shell).await.unwrap()
-}
-
-/// Starts the member of a line `LISTEN=ADDRESS cargo run -- "URL"`, and waits until it is ready.
+/// Starts the member of a line `LISTEN=ADDRESS cargo run -- "$DATABASE_URL"`, and waits until it is ready.
 async fn start_member(line: &str, database: &str) -> Process {
-    let (address, url) = line.split_once(" cargo run -- ").unwrap();
+    let address = line.strip_suffix(r#" cargo run -- "$DATABASE_URL""#).unwrap();
     let mut command = std::process::Command::new(program("examples/shop"));
-    command.arg(expand(url, database).await);
+    command.arg(database);
     let member = Process::spawn(command.env("LISTEN", address).env("DATABASE_URL", database));
 
     responds(&format!("{address}/pogo/readyz/rollout"), "ready").await;
@@ -132,7 +124,7 @@ async fn shop_works_as_the_guide_describes() {
 
     let first = &mut members[0];
     first.signal(Signal::TERM);
-    let exit = eventually("member a exits", WITHIN, || ready(first.end().ok_or(()))).await;
+    let exit = eventually("the first member exits", WITHIN, || ready(first.end().ok_or(()))).await;
     assert!(exit.success(), "{exit}: {:#?}", first.since(None));
     responds(read, paid).await;
 
