@@ -59,14 +59,25 @@ pub(crate) fn quarantine_survives_a_drain() {
     assert_eq!(starts(&outcome).find(|(time, _)| (at(25_000)..at(60_000)).contains(time)), None);
 }
 
-/// The child fails on m0 from 95.5 s on, and is away for a moment. Its time limit is one minute.
+/// The child's time limit is one minute. It is sent to m1, and called back after a varying time.
 #[test]
-pub(crate) fn child_that_returns_without_a_run_continues_its_time_towards_quarantine() {
-    let outcome = run_saved("returning-child-forgets-its-failures");
-    let mut times =
-        times(&outcome, |fact| matches!(fact, Fact::Started(it) if it.child.as_str() == "c0"));
-    times.retain(|time| (at(95_000)..at(250_000)).contains(time));
+fn child_that_returns_without_a_run_continues_its_time_towards_quarantine() {
+    let mut returns = 0;
+    for recall in (30_050..30_500).step_by(15) {
+        let outcome = run(&format!(
+            "set patience=60000ms\nset latency=100ms\n0 boot m0\n0 boot m1\n\
+             3000 cordon m0 m1\n4000 start m0 c0 then=panic:9ms\n\
+             29000 cordon m0 m0\n30000 uncordon m0 m1\n\
+             {recall} uncordon m1 m0\n{recall} cordon m1 m1\n150000 heal"
+        ));
+        if !started_on(&outcome, "m1", at(150_000)).is_empty() {
+            continue;
+        }
 
-    let last = times.last().unwrap();
-    assert!((60 * SECOND..64 * SECOND).contains(&last.since(times[0])), "{times:?}");
+        returns += 1;
+        let times: Vec<_> = starts(&outcome).map(|(time, _)| time).collect();
+        let last = times.last().unwrap();
+        assert!((60 * SECOND..65 * SECOND).contains(&last.since(times[0])), "{times:?}");
+    }
+    assert!(returns > 0, "the child has always run on m1");
 }

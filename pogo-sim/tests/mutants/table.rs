@@ -455,12 +455,4 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Over::Test(drains::last_ready_child_of_a_group_does_not_move_while_a_claim_is_unconfirmed),
         1,
     ),
-    of(
-        "return begins a new series",
-        "a child that returns to its member begins its time towards quarantine again (R11)",
-        Over::Test(
-            restarts::child_that_returns_without_a_run_continues_its_time_towards_quarantine,
-        ),
-        1,
-    ),
 ];

@@ -314,7 +314,7 @@ impl fmt::Display for PendingReason {
             }
             Self::LeaseLapsed => f.write_str("this member cannot renew its lease with the backend: check the store and the connection to it"),
             Self::NoQuorum { size } => {
-                write!(f, "no quorum: fewer than {size} voters are reachable and usable; start the missing voters, or repair the network")
+                write!(f, "no quorum: fewer than {size} voters are reachable and usable; start the missing voters, or repair the network. A new cluster needs all its voters")
             }
             Self::QuorumTooSmall { members, size } => write!(
                 f,

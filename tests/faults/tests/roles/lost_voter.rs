@@ -15,8 +15,8 @@ use crate::{
 
 const CARTS: usize = 16;
 
-fn own_idle_entities_wake_during_the_takeover_wait(backend: Backend) {
-    let mut cluster = Cluster::start(backend, PROGRAM, &[Settings::VOTER; 3]);
+fn own_idle_entities_wake_during_the_takeover_wait(backend: Backend, settings: Settings) {
+    let mut cluster = Cluster::start(backend, PROGRAM, &[settings; 3]);
     let mut clients = light_load(CARTS);
     clients.dormant = CARTS;
     clients.advance(&cluster, &cluster.all());
@@ -55,10 +55,12 @@ fn own_idle_entities_wake_during_the_takeover_wait(backend: Backend) {
 
 #[test]
 fn own_idle_entities_wake_during_the_takeover_wait_on_gossip() {
-    own_idle_entities_wake_during_the_takeover_wait(Backend::Gossip);
+    // A proof of death would end the wait.
+    let settings = Settings { parameters: "expel=no", ..Settings::VOTER };
+    own_idle_entities_wake_during_the_takeover_wait(Backend::Gossip, settings);
 }
 
 #[test]
 fn own_idle_entities_wake_during_the_takeover_wait_on_libp2p() {
-    own_idle_entities_wake_during_the_takeover_wait(Backend::Libp2p);
+    own_idle_entities_wake_during_the_takeover_wait(Backend::Libp2p, Settings::VOTER);
 }

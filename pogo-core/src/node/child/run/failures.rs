@@ -255,6 +255,12 @@ mod tests {
         failures.record(&policy, Timestamp::ZERO, reason);
         failures.attribute_to_member(reason);
 
+        let mut inherited = Failures::default();
+        inherited.inherit(&release_of(&failures), &policy, Timestamp::ZERO);
+        inherited
+    }
+
+    fn release_of(failures: &Failures) -> Report {
         let more = More { successive_failures: failures.published_series(), ..More::default() };
         let release = Report {
             version: Version::of(7, BootId::from_random(1), Some(b"x")),
@@ -266,13 +272,24 @@ mod tests {
             more: Some(Box::new(more)),
         };
 
-        let mut inherited = Failures::default();
-        inherited.inherit(
-            &Report::unpack(&release.pack().unwrap()).unwrap(),
-            &policy,
-            Timestamp::ZERO,
-        );
-        inherited
+        Report::unpack(&release.pack().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn returning_child_continues_its_series_unless_it_has_failed_elsewhere() {
+        let policy = RestartPolicy::default();
+        let later = Timestamp::ZERO + policy.window / 2;
+        let mut here = Failures::default();
+        here.record(&policy, Timestamp::ZERO, &ExitReason::Normal);
+
+        let mut elsewhere = Failures::default();
+        elsewhere.inherit(&release_of(&here), &policy, later);
+        here.inherit(&release_of(&elsewhere), &policy, later);
+        assert_eq!(here.since(), Some(Timestamp::ZERO));
+
+        elsewhere.record(&policy, later, &ExitReason::Normal);
+        here.inherit(&release_of(&elsewhere), &policy, later);
+        assert_eq!(here.since(), Some(later));
     }
 
     #[test]
