@@ -74,7 +74,7 @@ pub(crate) fn start_first_child_starts_once_more_and_is_never_down() {
 
 /// `c8` waits for a claim whose response was lost, and `c9` is the only ready child of their group.
 #[test]
-pub(crate) fn last_ready_child_of_a_group_does_not_move_while_a_claim_is_unconfirmed() {
+fn last_ready_child_of_a_group_does_not_move_while_a_claim_is_unconfirmed() {
     let outcome = run_saved("store-lost-claim-reply-frees-group");
     let first_after = |from, is_it: &dyn Fn(&Fact) -> bool| {
         times(&outcome, is_it).into_iter().find(|time| *time > from)

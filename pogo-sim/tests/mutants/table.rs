@@ -171,7 +171,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "additions settle at once",
         "a new member starts children before it knows what is running (R6)",
         DEPLOYS,
-        200,
+        1_000,
     ),
     of(
         "start before its report is told",
@@ -447,12 +447,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Over::Test(
             states::acknowledged_first_checkpoint_wins_against_that_of_an_isolated_predecessor,
         ),
-        1,
-    ),
-    of(
-        "unconfirmed claim frees the group",
-        "a drain stops the last ready child of a group (R30)",
-        Over::Test(drains::last_ready_child_of_a_group_does_not_move_while_a_claim_is_unconfirmed),
         1,
     ),
 ];

@@ -129,3 +129,25 @@ fn is_broken(report: &Report) -> bool {
         || report.successive_failures() >= REPEATED_FAILURE
         || matches!(report.phase, ReportPhase::Quarantined { .. } | ReportPhase::Stuck)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{node::wire::More, record::Version};
+
+    #[test]
+    fn start_that_awaits_a_confirmation_still_delays_its_group() {
+        let starting = |reason: &str| Report {
+            version: Version::of(7, BootId::from_random(1), Some(b"x")),
+            phase: ReportPhase::Starting,
+            restarts: 0,
+            failures: 0,
+            token: None,
+            endpoint: None,
+            more: Some(Box::new(More { failure: Some(reason.to_owned()), ..More::default() })),
+        };
+
+        assert!(!is_broken(&starting(&format!("{UNCONFIRMED_CLAIM}: the reply was lost"))));
+        assert!(is_broken(&starting("the store refuses the claim")));
+    }
+}
