@@ -14,10 +14,10 @@ use std::{
 use pogo_core::membership::Symptom;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf, duplex, join, sink},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
-use super::id;
+use super::{id, pass};
 use crate::calls::watch::{
     stream::{serve, until_suspected},
     suspicion::SuspectList,
@@ -80,13 +80,13 @@ async fn member_is_listed_as_silent_only_while_it_is_frozen_after_an_echo() {
     let script = async {
         let period = Duration::from_millis(3500);
         let mut serving = pin!(serve(theirs));
-        sleep(period).await;
+        pass(period).await;
         assert_eq!(symptom(), None, "a member of 0.8.0 is no suspect");
 
         for _ in 0..2 {
             timeout(period, &mut serving).await.unwrap_err();
             assert_eq!(symptom(), None);
-            sleep(period).await;
+            pass(period).await;
             assert_eq!(symptom(), Some(Symptom::Silent));
         }
     };
