@@ -83,7 +83,8 @@ impl SharedStore {
     pub(crate) fn would_merge_states(&self, records: &[(ScopedKey, Record)]) -> bool {
         let would_merge = |(key, record): &(ScopedKey, Record)| {
             let scope = key.listed_scope()?;
-            let (mine, theirs) = (self.voter_list(&scope)?, decode(record)?);
+            let mine = self.voter_list(&scope)?;
+            let theirs = decode(record)?;
             if !mine.is_of_other_cluster(&theirs) {
                 return None;
             }

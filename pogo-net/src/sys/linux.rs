@@ -154,7 +154,8 @@ pub(crate) fn set_signing_key(tcp: &TcpStream, key: &[u8]) -> io::Result<()> {
     };
     option.key.get_mut(..key.len()).ok_or(io::ErrorKind::InvalidInput)?.copy_from_slice(key);
 
-    let (value, length) = ((&raw const option).cast::<c_void>(), length_of(&option)?);
+    let value = (&raw const option).cast::<c_void>();
+    let length = length_of(&option)?;
     // SAFETY: see the module's documentation.
     check(unsafe {
         libc::setsockopt(tcp.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_MD5SIG, value, length)

@@ -59,25 +59,13 @@ pub(crate) fn quarantine_survives_a_drain() {
     assert_eq!(starts(&outcome).find(|(time, _)| (at(25_000)..at(60_000)).contains(time)), None);
 }
 
-/// The child's time limit is one minute. It is sent to m1, and called back after a varying time.
+/// The child's time limit is one minute. The unit tests of `Failures` cover a child that returns to its member.
 #[test]
-fn child_that_returns_without_a_run_continues_its_time_towards_quarantine() {
-    let mut returns = 0;
-    for recall in (30_050..30_500).step_by(15) {
-        let outcome = run(&format!(
-            "set patience=60000ms\nset latency=100ms\n0 boot m0\n0 boot m1\n\
-             3000 cordon m0 m1\n4000 start m0 c0 then=panic:9ms\n\
-             29000 cordon m0 m0\n30000 uncordon m0 m1\n\
-             {recall} uncordon m1 m0\n{recall} cordon m1 m1\n150000 heal"
-        ));
-        if !started_on(&outcome, "m1", at(150_000)).is_empty() {
-            continue;
-        }
+fn failing_child_is_quarantined_after_its_time_limit() {
+    let outcome =
+        run("set patience=60000ms\n0 boot m0\n4000 start m0 c0 then=panic:9ms\n150000 heal");
+    let times: Vec<_> = starts(&outcome).map(|(time, _)| time).collect();
 
-        returns += 1;
-        let times: Vec<_> = starts(&outcome).map(|(time, _)| time).collect();
-        let last = times.last().unwrap();
-        assert!((60 * SECOND..65 * SECOND).contains(&last.since(times[0])), "{times:?}");
-    }
-    assert!(returns > 0, "the child has always run on m1");
+    let last = times.last().unwrap();
+    assert!((60 * SECOND..64 * SECOND).contains(&last.since(times[0])), "{times:?}");
 }

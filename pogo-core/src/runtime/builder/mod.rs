@@ -237,7 +237,8 @@ impl<B: Backends> Builder<B> {
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
         let has_own_startup = self.has_own_startup;
         let (mut plan, admission) = self.plan_with_admission()?;
-        let (role, backend) = (admission.role, admission.membership.name());
+        let role = admission.role;
+        let backend = admission.membership.name();
 
         if !has_own_startup {
             plan.stop_request = are_signals_discarded().then(CancellationToken::new);

@@ -8,7 +8,8 @@ use crate::{members::WITHIN, strict::Process, support::program, wait::eventually
 #[tokio::test]
 async fn member_without_an_address_starts_with_the_default_for_calls() {
     let server = PostgresServer::start_local(None, "").await;
-    let (directory, port) = (server.directory(), server.port());
+    let directory = server.directory();
+    let port = server.port();
     let url = format!("postgres://shop@/shop?host={directory}&port={port}&new=yes&lossless=yes");
 
     // Even loopback is down in a new network namespace.

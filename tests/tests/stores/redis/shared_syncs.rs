@@ -43,7 +43,8 @@ async fn measure(member: &Supervisor, trace: &Path, writers: usize) -> f64 {
 
     // The first write creates the entity.
     run_for(Duration::ZERO).await;
-    let (began, earlier_syncs) = (Instant::now(), count_syncs(trace));
+    let began = Instant::now();
+    let earlier_syncs = count_syncs(trace);
     let acknowledged = f64::from(run_for(Duration::from_secs(by_tier(1, 10))).await);
 
     let rate = acknowledged / began.elapsed().as_secs_f64();
