@@ -171,6 +171,16 @@ impl Cluster {
         self.directory.path()
     }
 
+    /// Counts the occurrences of `texts` in the logs of all members.
+    pub(crate) fn count_in_logs(&self, texts: &[&str]) -> usize {
+        let count = |at| {
+            let path = self.directory().join(format!("{}.log", self.name(at)));
+            let log = fs::read_to_string(path).unwrap_or_default();
+            texts.iter().map(|text| log.matches(text).count()).sum::<usize>()
+        };
+        self.all().into_iter().map(count).sum()
+    }
+
     /// Returns whether all members are ready. Panics if one has exited.
     pub(crate) fn is_ready(&mut self) -> bool {
         for (at, member) in self.members.iter_mut().enumerate() {

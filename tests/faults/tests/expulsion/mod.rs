@@ -26,12 +26,6 @@ fn read(cluster: &Cluster, file: &str) -> String {
     fs::read_to_string(cluster.directory().join(file)).unwrap_or_default()
 }
 
-/// Counts the lines in the members' logs that have one of `texts`.
-fn count(cluster: &Cluster, texts: &[&str]) -> usize {
-    let logs = cluster.all().into_iter().map(|at| read(cluster, &format!("m{at}.log")));
-    logs.map(|log| texts.iter().map(|it| log.matches(it).count()).sum::<usize>()).sum()
-}
-
 /// Members behind sidecars, and their clients.
 struct Mesh<'a> {
     cluster: &'a mut Cluster,
@@ -42,7 +36,10 @@ struct Mesh<'a> {
 impl Mesh<'_> {
     fn restart(&mut self, members: &[usize], signal: Signal) {
         fault::stop(self.cluster, self.clients, members, signal);
+        self.start(members);
+    }
 
+    fn start(&mut self, members: &[usize]) {
         for &at in members {
             self.cluster.record(format!("m{at} starts"));
             let url = Sidecar::member_url(self.cluster.backend, at);
@@ -54,20 +51,26 @@ impl Mesh<'_> {
     /// Kills a member, and restarts it under the same name.
     fn kill_last_member(&mut self) {
         let watching = format!("watching the member at {}:{}", Lan::address(2), Sidecar::PORT);
-        self.clients.run_until(self.cluster, "it is watched", |it| count(it, &[&watching]) >= 2);
+        self.clients
+            .run_until(self.cluster, "it is watched", |it| it.count_in_logs(&[&watching]) >= 2);
 
-        self.restart(&[2], Signal::KILL);
+        fault::stop(self.cluster, self.clients, &[2], Signal::KILL);
 
         // If a request times out on an overloaded machine, the watchers must leave the member to its lease.
         let outcomes = [EXPELLED, "the store is unavailable"];
-        self.clients.run_until(self.cluster, "it is expelled", |it| count(it, &outcomes) > 0);
+        self.clients
+            .run_until(self.cluster, "it is expelled", |it| it.count_in_logs(&outcomes) > 0);
+
+        // An earlier start could end the session with the dead process's marker, before the watchers reach a verdict.
+        self.start(&[2]);
     }
 
     fn expel_live_member(&mut self, at: usize) {
-        let joins = count(self.cluster, &[JOINED]);
+        let joins = self.cluster.count_in_logs(&[JOINED]);
         self.restart_sidecar(at, EXPELLED);
 
-        self.clients.run_until(self.cluster, "it rejoins", |it| count(it, &[JOINED]) > joins);
+        self.clients
+            .run_until(self.cluster, "it rejoins", |it| it.count_in_logs(&[JOINED]) > joins);
         self.clients.advance(self.cluster, &self.cluster.all());
     }
 
@@ -99,7 +102,7 @@ impl Mesh<'_> {
     /// Returns whether the logs get more than `before` of `verdicts` within one attempt.
     fn await_verdict(&mut self, verdicts: &[&str], before: usize) -> bool {
         let end = now() + ATTEMPT;
-        let is_logged = |cluster: &Cluster| count(cluster, verdicts) > before;
+        let is_logged = |cluster: &Cluster| cluster.count_in_logs(verdicts) > before;
 
         self.clients.run_until(self.cluster, "the attempt ends", |it| is_logged(it) || now() > end);
         is_logged(self.cluster)
@@ -108,7 +111,7 @@ impl Mesh<'_> {
     fn reject_calls(&mut self, at: usize) {
         // On an overloaded machine, the answer can be late.
         let verdicts = [ANSWERED, EXPELLED];
-        let before = count(self.cluster, &verdicts);
+        let before = self.cluster.count_in_logs(&verdicts);
         let rule =
             format!("INPUT -p tcp --dport {} -j REJECT --reject-with tcp-reset", Sidecar::PORT);
 
@@ -120,7 +123,7 @@ impl Mesh<'_> {
     }
 
     fn restart_sidecar(&mut self, at: usize, verdict: &str) {
-        let before = count(self.cluster, &[verdict]);
+        let before = self.cluster.count_in_logs(&[verdict]);
 
         self.repeat(&format!("the sidecar of m{at} restarts"), |mesh| {
             mesh.clients.burst(mesh.cluster, at);
@@ -172,7 +175,7 @@ fn run_scenario(backend: Backend, seed: u64) {
         assert_eq!(read(mesh.cluster, "singleton.runs"), format!("m{holder}\n"));
         let runs = fs::File::open(mesh.cluster.directory().join("singleton.runs")).unwrap();
         runs.try_lock().expect_err("the singleton should still hold its lock");
-        println!("expulsions: {} on {backend:?}", count(mesh.cluster, &[EXPELLED]));
+        println!("expulsions: {} on {backend:?}", mesh.cluster.count_in_logs(&[EXPELLED]));
     });
 }
 
@@ -227,7 +230,7 @@ mod soak {
         println!("load average: {}", fs::read_to_string("/proc/loadavg").unwrap());
         for (cluster, clients) in &mut clusters {
             clients.advance(cluster, &cluster.all());
-            assert_eq!(count(cluster, &[EXPELLED]), 0, "on {:?}", cluster.backend);
+            assert_eq!(cluster.count_in_logs(&[EXPELLED]), 0, "on {:?}", cluster.backend);
         }
     }
 }
