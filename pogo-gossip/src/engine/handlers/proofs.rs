@@ -38,7 +38,7 @@ impl<A: Address> Engine<A> {
         }
 
         for (scope, member) in self.view.hosted_by(peer) {
-            tracing::debug!(target: LOG, member = %member.id, "a kernel has proved that a member's process has ended");
+            tracing::info!(target: LOG, member = %member.id, "a member has failed: its kernel has proved that the process has ended");
             self.sessions.notify(scope, None, Event::ProvedDead(member.id.boot), &mut self.env);
         }
     }

@@ -16,11 +16,16 @@ pub(super) struct Run {
     last_tick: Duration,
 }
 
-/// The runs of each job, in the order of their starts.
-pub(super) struct Jobs(BTreeMap<String, Vec<Run>>);
+pub(super) struct Jobs {
+    /// The runs of each job, in the order of their starts.
+    runs: BTreeMap<String, Vec<Run>>,
+    /// When the log was read. Parsing a long one can take longer than `RECENT`.
+    read_at: Duration,
+}
 
 impl Jobs {
     pub(super) fn read(cluster: &Cluster) -> Self {
+        let read_at = now();
         let log = fs::read_to_string(cluster.directory().join("jobs.log")).unwrap_or_default();
         let mut jobs: BTreeMap<String, Vec<Run>> = BTreeMap::new();
 
@@ -40,32 +45,33 @@ impl Jobs {
             });
             runs.sort_by_key(|run| run.started);
         }
-        Self(jobs)
+        Self { runs: jobs, read_at }
     }
 
     fn latest(&self) -> impl Iterator<Item = &Run> {
-        self.0.values().filter_map(|runs| runs.last())
+        self.runs.values().filter_map(|runs| runs.last())
     }
 
     /// Returns whether every job is working on one of `members`.
     pub(super) fn work_on(&self, members: &[usize]) -> bool {
-        let works = |run: &&Run| run.last_tick + RECENT > now() && members.contains(&run.member);
+        let works =
+            |run: &&Run| run.last_tick + RECENT > self.read_at && members.contains(&run.member);
         self.latest().filter(works).count() == JOBS
     }
 
     pub(super) fn holder_of_singleton(&self) -> usize {
-        self.0["relay"].last().unwrap().member
+        self.runs["relay"].last().unwrap().member
     }
 
     /// Returns the runs that have started since `time`, with their jobs.
     pub(super) fn started_since(&self, time: Duration) -> Vec<(&str, Run)> {
         let runs =
-            self.0.iter().flat_map(|(job, runs)| runs.iter().map(|run| (job.as_str(), *run)));
+            self.runs.iter().flat_map(|(job, runs)| runs.iter().map(|run| (job.as_str(), *run)));
         runs.filter(|(_, run)| run.started >= time).collect()
     }
 
     pub(super) fn assert_no_overlap(&self) {
-        for (job, runs) in &self.0 {
+        for (job, runs) in &self.runs {
             for pair in runs.windows(2) {
                 assert!(pair[0].last_tick <= pair[1].started, "{job} ran twice: {pair:?}");
             }

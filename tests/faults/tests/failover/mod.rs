@@ -1,10 +1,27 @@
 //! With `failover=2s`, every job returns after a failure, none runs twice, and entities stay linearizable (R17, R50).
 
+/// Defines one test for each backend.
+macro_rules! on_backends {
+    ($module:ident, $test:expr, [$($name:ident: $backend:ident),*]) => {
+        mod $module {
+            use super::*;
+            $(
+                #[test]
+                fn $name() {
+                    $test(Backend::$backend);
+                }
+            )*
+        }
+    };
+}
+
 mod jobs;
+mod proofs;
+mod transparent_proxy;
 
 use std::time::Duration;
 
-use pogo_test_support::{by_tier, lan::Lan};
+use pogo_test_support::{by_tier, first_seed, lan::Lan};
 use rustix::process::Signal;
 
 use self::jobs::Jobs;
@@ -43,6 +60,11 @@ struct Service<'a> {
 impl Service<'_> {
     fn jobs(&self) -> Jobs {
         Jobs::read(self.cluster)
+    }
+
+    /// Returns the number of proofs of death that the members have logged.
+    fn proofs(&self) -> usize {
+        self.cluster.count_in_logs(&["kernel has proved"])
     }
 
     fn run_for(&mut self, duration: Duration) {
@@ -87,6 +109,7 @@ impl Service<'_> {
     fn fail(&mut self, failure: Failure) {
         let holder = self.settle();
         let others = self.cluster.all_except(holder);
+        let proofs = self.proofs();
         self.cluster.record(format!("{failure:?} of m{holder}"));
 
         let machine = self.cluster.lan.machine(holder);
@@ -111,6 +134,10 @@ impl Service<'_> {
             self.run_for(CUT);
         } else {
             self.await_return(failure, failed_at, &others);
+        }
+
+        if !matches!(failure, Failure::Kill) {
+            assert_eq!(self.proofs(), proofs, "a live member has been proved dead");
         }
 
         drop(rules);
@@ -199,21 +226,6 @@ fn nothing_overlaps_on_redis() {
 /// `POGO_FAULT_SEEDS` sets the number of trials. The tests that measure or expect no restart need an idle machine.
 mod soak {
     use super::*;
-
-    /// Defines one test for each backend.
-    macro_rules! on_backends {
-        ($module:ident, $test:expr, [$($name:ident: $backend:ident),*]) => {
-            mod $module {
-                use super::*;
-                $(
-                    #[test]
-                    fn $name() {
-                        $test(Backend::$backend);
-                    }
-                )*
-            }
-        };
-    }
 
     on_backends!(
         nothing_overlaps_on,
