@@ -29,9 +29,12 @@ def gossip(namespace: Namespace) -> None:
     start_and_scale(namespace, "gossip.yaml", pods=6)
 
     with namespace.step("update"):
-        namespace.run(f"kubectl rollout restart {VOTERS} {DEPLOYMENT}; {UPDATE_VOTERS}")
+        share_processes(namespace, VOTERS)
+        namespace.run(f"kubectl rollout restart {DEPLOYMENT}; {UPDATE_VOTERS}")
         namespace.await_rollout(DEPLOYMENT)
         namespace.await_pods(6)
+
+    kill_container(namespace, "tenants-voters-0", pods=6)
 
     with namespace.step("broken release"):
         namespace.run(f"kubectl set image {VOTERS} tenants=tenants:broken")
@@ -62,9 +65,7 @@ def postgres(namespace: Namespace) -> None:
     start_and_scale(namespace, "store.yaml", pods=3)
 
     with namespace.step("update"):
-        # This change lets the step "crash" freeze the service, which is then no longer process 1.
-        patch = json.dumps({"spec": {"template": {"spec": {"shareProcessNamespace": True}}}})
-        namespace.run(f"kubectl patch {DEPLOYMENT} --patch '{patch}'")
+        share_processes(namespace, DEPLOYMENT)
         namespace.await_rollout(DEPLOYMENT)
         namespace.await_pods(3)
 
@@ -79,10 +80,11 @@ def postgres(namespace: Namespace) -> None:
         namespace.run(f"kubectl rollout undo {DEPLOYMENT}")
         await_healthy(namespace, pods=3)
 
+    kill_container(namespace, min(namespace.pods("tenants:local")), pods=3)
+
     with namespace.step("crash", calls_may_fail=True):
-        pod = min(namespace.pods("tenants:local"))
-        freeze = 'cd /proc; for id in [0-9]*; do if [[ $(<$id/comm) == tenants ]]; then kill -STOP "$id"; fi; done'
-        namespace.run(f"kubectl exec --stdin {pod} -- bash", stdin=freeze)
+        pod = max(namespace.pods("tenants:local"))
+        signal_service(namespace, pod, "STOP")
         namespace.run(f"kubectl delete pod {pod} --grace-period=1")
         namespace.await_success(f"pogo members | grep {pod} | grep -i failed")
         namespace.await_pods(3)
@@ -124,6 +126,29 @@ def start_and_scale(namespace: Namespace, manifest: str, pods: int) -> None:
         for added in (2, 0):
             namespace.run(f"kubectl scale {DEPLOYMENT} --replicas={3 + added}")
             await_healthy(namespace, pods + added)
+
+
+def share_processes(namespace: Namespace, workload: str) -> None:
+    """Begins an update after which the service is no longer process 1, so that a command in its pod can freeze or kill it."""
+    patch = json.dumps({"spec": {"template": {"spec": {"shareProcessNamespace": True}}}})
+    namespace.run(f"kubectl patch {workload} --patch '{patch}'")
+
+
+def signal_service(namespace: Namespace, pod: str, signal: str) -> None:
+    script = f'cd /proc; for id in [0-9]*; do if [[ $(<$id/comm) == tenants ]]; then kill -{signal} "$id"; fi; done'
+    # The command may end together with its container.
+    namespace.attempt(f"kubectl exec --stdin {pod} -- bash", stdin=script)
+
+
+def kill_container(namespace: Namespace, pod: str, pods: int) -> None:
+    """Checks that another pod gets the proof of death through the cluster's network."""
+    with namespace.step("killed container", calls_may_fail=True):
+        signal_service(namespace, pod, "KILL")
+
+        peers = " ".join(peer for peer in namespace.pods("tenants:local") if peer != pod)
+        logs = f'for peer in {peers}; do kubectl logs "$peer"; done'
+        namespace.await_success(f"{logs} | grep 'kernel has proved' | grep {pod}")
+        await_healthy(namespace, pods)
 
 
 def await_healthy(namespace: Namespace, pods: int) -> None:
