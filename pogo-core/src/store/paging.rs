@@ -1,6 +1,7 @@
 //! Sizes the pages of a long read, and tracks its progress.
 
 use std::{
+    collections::BTreeMap,
     pin::pin,
     sync::{
         Mutex,
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection::lock;
 use crate::{
@@ -69,8 +70,8 @@ impl PageSize {
 pub struct JoinProgress {
     last: Mutex<Option<Instant>>,
     lease_waits: AtomicUsize,
-    /// The processes whose death is proved, so that their leases need no wait.
-    dead: Mutex<Vec<BootId>>,
+    /// The processes whose death is proved, so that their leases need no wait, and the time of each proof.
+    dead: Mutex<BTreeMap<BootId, Instant>>,
 }
 
 /// Counts a wait for a lease until it is dropped.
@@ -88,7 +89,7 @@ impl JoinProgress {
         Self {
             last: Mutex::new(None),
             lease_waits: AtomicUsize::new(0),
-            dead: Mutex::new(Vec::new()),
+            dead: Mutex::new(BTreeMap::new()),
         }
     }
 
@@ -99,18 +100,17 @@ impl JoinProgress {
 
     /// Replaces the processes whose death is proved (R53).
     pub fn set_dead(&self, dead: Vec<BootId>) {
-        *lock(&self.dead) = dead;
+        let now = Instant::now();
+        *lock(&self.dead) = dead.into_iter().map(|boot| (boot, now)).collect();
     }
 
     /// Returns whether the join may end the session `holder` before its lease, because the death of its process is proved.
-    /// If so, it first waits for that process's short requests.
+    /// If so, it first waits for that process's short requests. The time since the proof counts towards that wait.
     pub async fn may_replace(&self, holder: &MemberId) -> bool {
-        if !lock(&self.dead).contains(&holder.boot) {
-            return false;
-        }
+        let Some(proved_at) = lock(&self.dead).get(&holder.boot).copied() else { return false };
 
         tracing::info!(target: JOIN_LOG, member = %holder, "replacing a process that its kernel has proved to be dead");
-        sleep(PROOF_SETTLING_TIME).await;
+        sleep_until(proved_at + PROOF_SETTLING_TIME).await;
         true
     }
 
@@ -152,6 +152,24 @@ impl JoinProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::Incarnation;
+
+    #[tokio::test(start_paused = true)]
+    async fn proof_settles_while_the_join_connects() {
+        let holder = |boot| MemberId {
+            name: MemberName::new("a").unwrap(),
+            incarnation: Incarnation::new(1),
+            boot: BootId::from_random(boot),
+        };
+        let progress = JoinProgress::new();
+        let proved_at = Instant::now();
+        progress.set_dead(vec![holder(1).boot]);
+        tokio::time::advance(Duration::from_millis(100)).await;
+
+        assert!(!progress.may_replace(&holder(2)).await);
+        assert!(progress.may_replace(&holder(1)).await);
+        assert_eq!(proved_at.elapsed(), PROOF_SETTLING_TIME);
+    }
 
     #[test]
     fn page_follows_the_size_of_the_items_and_stays_small_after_a_timeout() {
