@@ -137,7 +137,8 @@ impl ClusterStatus {
     ) -> Self {
         let mut problems: Vec<_> =
             members.iter().filter_map(|member| member_problem(member, backend)).collect();
-        let reason = "it stopped responding; restart it, or use `pogo forget` if it was replaced";
+        let reason =
+            "it has crashed or is unreachable; restart it, or use `pogo forget` if it was replaced";
         problems.extend(failed.iter().map(|name| Problem::of_member(name, "failed", reason)));
         // One cause can leave thousands of children pending, which must not hide the failures.
         let (mut assigned, pending): (Vec<_>, Vec<_>) = children

@@ -21,8 +21,8 @@ impl fmt::Display for MissingSetting {
         match self {
             Self::Join(error) => error.fmt(f),
             Self::Epoch => f.write_str(
-                "singletons and strict children need the store's fencing token epoch: if the store is new, add \
-                 `new=yes` to the URL for the first start, and otherwise use `pogo epoch`",
+                "singletons and strict children need the store's fencing token epoch: if the store is new, run \
+                 `pogo init --backend URL` or add `new=yes` to the URL for the first start, and otherwise use `pogo epoch`",
             ),
             Self::Calls => {
                 f.write_str("calls to other members need a listener: set `calls=auto` instead of `calls=no` in each member's URL")

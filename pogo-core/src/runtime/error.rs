@@ -271,8 +271,9 @@ fn weak_claims_text(backend: &str, claims: Guarantee) -> String {
     }
 
     format!(
-        "a singleton, a scheduled job or a strict child can run twice if a failover of {backend} loses writes: use one Redis \
-         server with `appendfsync always` and no replica, or etcd, or PostgreSQL, or accept that risk with `accept_best_effort_claims=yes`"
+        "a singleton, a scheduled job or a strict child can run twice if {backend} loses writes in a restart or a failover: use one \
+         Redis server with `appendonly yes`, `appendfsync always` and no replica, or etcd, or PostgreSQL, or accept that risk \
+         with `accept_best_effort_claims=yes`"
     )
 }
 

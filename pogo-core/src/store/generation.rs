@@ -116,8 +116,9 @@ impl JoinedGeneration {
             return Ok(());
         }
 
-        let reason = "the store's fencing token epoch is not known, so strict children cannot start: if \
-             the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`";
+        let reason = "the store's fencing token epoch is not known, so singletons and strict children cannot \
+             start: if the store is new, run `pogo init --backend URL` or add `new=yes` to the URL; otherwise set the epoch \
+             with `pogo epoch`";
         Err(MembershipError::Unavailable { backend, reason: reason.to_owned() })
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Members {
     is_excluded: bool,
     /// When the latest outage of the backend began, unless this member's session has outlasted it.
     outage_began: Option<Timestamp>,
+    /// A client logs neither its join nor its leave, because it may be a step in the start of a member.
+    pub(super) is_client: bool,
 }
 
 /// What the log has said about this member.
@@ -67,7 +69,13 @@ impl Members {
             return Some("this member rejoined".to_owned());
         }
 
-        let version = views.iter().find(|view| view.is_me).and_then(version_of);
+        let me = views.iter().find(|view| view.is_me);
+        self.is_client = me.is_some_and(|me| me.role == Role::Client);
+        if self.is_client {
+            return None;
+        }
+
+        let version = me.and_then(version_of);
         tracing::info!(target: LOG, %member, members, version, "this member joined the cluster");
         Some("this member joined".to_owned())
     }

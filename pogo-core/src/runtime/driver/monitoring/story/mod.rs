@@ -105,7 +105,9 @@ impl Story {
     /// Logs the remaining summaries, and that this member has left.
     pub(in crate::runtime) fn finish(&mut self, node: Inspect<'_>) {
         self.groups.flush(Timestamp::MAX, node);
-        tracing::info!(target: LOG, member = %own_name(node), "this member left the cluster");
+        if !self.members.is_client {
+            tracing::info!(target: LOG, member = %own_name(node), "this member left the cluster");
+        }
     }
 }
 
