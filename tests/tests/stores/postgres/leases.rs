@@ -5,11 +5,11 @@ use std::time::Duration;
 use pogo_core::membership::{DownReason, ExpelOutcome};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 
-use super::{PostgresServer, create, pair, quiet_member};
+use super::{CLUSTER, PostgresServer, create, pair, process, quiet_member};
 use crate::{
     conformance_harness::SLACK,
     holds::holds,
-    members::{TTL, all_are_degraded, all_recover, assert_no_member_lost},
+    members::{Member, TTL, all_are_degraded, all_recover, assert_no_member_lost},
     redis::claim,
     supervisors::{Ledger, member_at, started},
 };
@@ -101,6 +101,23 @@ async fn lease_expires_neither_early_nor_late_after_a_step_of_the_clock() {
     server.sql("UPDATE pogo.clusters SET paused_since = now() + interval '2 hours'").await;
     lives.sees("the expiry", |it| it.down.contains(&down)).await;
     claim(&lives, "one").await;
+}
+
+/// To a new member, a forward step of the clock looks like a lease that expired long ago.
+#[tokio::test]
+async fn new_member_does_not_expire_a_live_lease_that_looks_old() {
+    let server = PostgresServer::start().await;
+    let quiet = quiet_member(&server.endpoint(), "quiet").await;
+    server.sql("UPDATE pogo.leases SET renewed_at = now() - interval '2 hours'").await;
+
+    // The other expiry shows that the new member has examined the leases.
+    let lives = Member::join(&process(&[server.endpoint()]), CLUSTER, "lives").await;
+    let dies = Member::join(&process(&[server.endpoint()]), CLUSTER, "dies").await;
+    let down = (dies.me.name.clone(), DownReason::Failed);
+    drop(dies);
+    lives.sees("the expiry", |it| it.down.contains(&down)).await;
+
+    quiet.presence.leave().await.expect("the session should still exist");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
