@@ -1,4 +1,6 @@
-//! A listener whose connections can be aborted. axum runs each connection in a task that outlives its server.
+//! A listener whose connections can be awaited and aborted.
+//!
+//! axum runs each connection in a task that outlives its server. It also forgets a connection that is upgraded to a `WebSocket`.
 
 use std::{
     io::{self, IoSlice},
@@ -23,11 +25,18 @@ use super::stage::{Stage, reached};
 pub(super) struct AbortableListener {
     listener: TcpListener,
     stage: watch::Receiver<Stage>,
+    /// The listener and each of its connections have a receiver. No value is ever sent.
+    open: watch::Receiver<()>,
 }
 
 impl AbortableListener {
-    pub(super) const fn new(listener: TcpListener, stage: watch::Receiver<Stage>) -> Self {
-        Self { listener, stage }
+    /// Also returns a future that resolves once the listener and all its connections have been dropped.
+    pub(super) fn new(
+        listener: TcpListener,
+        stage: watch::Receiver<Stage>,
+    ) -> (Self, impl Future<Output = ()>) {
+        let (sender, open) = watch::channel(());
+        (Self { listener, stage, open }, async move { sender.closed().await })
     }
 }
 
@@ -37,8 +46,13 @@ impl Listener for AbortableListener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
-        let aborted = reached(self.stage.clone(), Stage::Aborted).boxed().fuse();
-        (Connection { stream, aborted }, peer)
+        let connection = Connection {
+            stream,
+            reads: Abort::new(self.stage.clone()),
+            writes: Abort::new(self.stage.clone()),
+            _open: self.open.clone(),
+        };
+        (connection, peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -49,16 +63,26 @@ impl Listener for AbortableListener {
 /// A TCP stream whose reads and writes fail once the stage is `Aborted`.
 pub(super) struct Connection {
     stream: TcpStream,
-    aborted: Fuse<BoxFuture<'static, ()>>,
+    /// Different tasks may read and write, and an abort must wake both.
+    reads: Abort,
+    writes: Abort,
+    _open: watch::Receiver<()>,
 }
 
-impl Connection {
-    /// Returns the stream unless the connection is aborted. A later abort wakes the task of `cx`.
-    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
-        if self.aborted.is_terminated() || self.aborted.poll_unpin(cx).is_ready() {
+/// Aborts one direction of a connection.
+struct Abort(Fuse<BoxFuture<'static, ()>>);
+
+impl Abort {
+    fn new(stage: watch::Receiver<Stage>) -> Self {
+        Self(reached(stage, Stage::Aborted).boxed().fuse())
+    }
+
+    /// Fails if the connection is aborted. A later abort wakes the task of `cx`.
+    fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.0.is_terminated() || self.0.poll_unpin(cx).is_ready() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        Ok(Pin::new(&mut self.stream))
+        Ok(())
     }
 }
 
@@ -68,7 +92,8 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.open_stream(cx)?.poll_read(cx, buf)
+        self.reads.check(cx)?;
+        Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
@@ -78,7 +103,8 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.open_stream(cx)?.poll_write(cx, buf)
+        self.writes.check(cx)?;
+        Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -86,7 +112,8 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.open_stream(cx)?.poll_write_vectored(cx, bufs)
+        self.writes.check(cx)?;
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -94,7 +121,8 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.open_stream(cx)?.poll_flush(cx)
+        self.writes.check(cx)?;
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -63,8 +63,10 @@ pub fn serve_until_shutdown<B>(
 /// 1. The readiness probes fail. Other requests are still served for the [`shutdown_delay`](Self::shutdown_delay).
 /// 2. The server closes its listener and its idle connections, and ends the API's event streams.
 /// 3. Requests in progress get the [`shutdown_timeout`](Self::shutdown_timeout) to complete, and can still call
-///    children. Then all connections are closed, including `WebSocket` connections.
+///    children. An open `WebSocket` counts as such a request. Then all connections are closed.
 /// 4. The member moves its children and [leaves](Supervisor::leave). The future resolves to the report of that drain.
+///
+/// To end a `WebSocket` before the timeout, let its handler await [`Supervisor::shutdown_requested`] and send a close frame.
 ///
 /// # Errors
 /// Returns [`ServeError`] if a token is invalid, or if the operating system refuses a signal handler. The member has
@@ -123,7 +125,7 @@ impl Serving {
         self
     }
 
-    /// Sets how long requests in progress may take after the listener has closed. The default is 5 s.
+    /// Sets how long requests in progress and `WebSocket` connections may take after the listener has closed. The default is 5 s.
     pub const fn shutdown_timeout(mut self, time: Duration) -> Self {
         self.shutdown_timeout = time;
         self
@@ -205,16 +207,18 @@ fn shutdown_requested(
     }
 }
 
-/// Accepts connections until the stage is `Closing`, and then waits for the requests in progress.
+/// Accepts connections until the stage is `Closing`, and then waits until all of them have closed.
 async fn serve(listener: TcpListener, app: Router, stage: watch::Receiver<Stage>) {
     if let Ok(address) = listener.local_addr() {
         tracing::info!(target: LOG, "listening on http://{address}");
     }
 
+    let (listener, all_closed) = AbortableListener::new(listener, stage.clone());
     // axum supplies the client's address for a custom listener only through `tap_io`.
-    let listener = AbortableListener::new(listener, stage.clone()).tap_io(|_connection| {});
+    let listener = listener.tap_io(|_connection| {});
     let server = axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>());
 
     // axum retries a failed `accept`, and never returns an error.
     drop(server.with_graceful_shutdown(reached(stage, Stage::Closing)).await);
+    all_closed.await;
 }

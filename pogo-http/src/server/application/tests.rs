@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use axum::{body::Body, extract::ConnectInfo, routing::get};
+use axum::{
+    body::Body,
+    extract::{ConnectInfo, Request},
+    http::StatusCode,
+    routing::get,
+};
 use futures_util::stream;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use pogo_core::{membership::MemberStatus, memory::MemoryBackend, runtime::MemoryOnly};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    sync::{Barrier, Notify},
+    sync::{Barrier, Notify, mpsc},
     task::JoinHandle,
     time::timeout,
 };
@@ -146,6 +153,55 @@ async fn endless_stream_and_hanging_handler_are_aborted_after_the_timeout() {
     assert!(service.exit().await.is_some(), "the member should have drained");
     assert!(!read_to_end(events).await.ends_with("\r\n0\r\n\r\n"), "the body is incomplete");
     assert_eq!(read_to_end(hanging).await, "");
+}
+
+/// Starts a service and upgrades a connection, as for a `WebSocket`. Returns the client's and the server's end.
+async fn upgraded_connection(
+    shutdown_timeout: Duration,
+) -> (Service, TcpStream, TokioIo<Upgraded>) {
+    let (sender, mut upgrades) = mpsc::unbounded_channel();
+    let handler = move |request: Request| async move {
+        sender.send(hyper::upgrade::on(request)).unwrap();
+        (StatusCode::SWITCHING_PROTOCOLS, [("connection", "upgrade"), ("upgrade", "websocket")])
+    };
+    let app = Router::new().route("/socket", get(handler));
+    let service = Service::start(app, |serving| serving.shutdown_timeout(shutdown_timeout)).await;
+
+    let mut client = TcpStream::connect(service.address).await.unwrap();
+    let request = "GET /socket HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+    client.write_all(request.as_bytes()).await.unwrap();
+    assert_eq!(read_status(&mut client).await, "101");
+
+    let socket = upgrades.recv().await.unwrap().await.unwrap();
+    (service, client, TokioIo::new(socket))
+}
+
+#[tokio::test]
+async fn websocket_works_until_its_handler_closes_it() {
+    let (mut service, client, mut socket) = upgraded_connection(NEVER).await;
+
+    service.signal.notify_one();
+    let refused = async { while TcpStream::connect(service.address).await.is_ok() {} };
+    timeout(WITHIN, refused).await.unwrap();
+    assert!(service.is_active().await);
+
+    socket.write_all(b"goodbye").await.unwrap();
+    drop(socket);
+    assert!(read_to_end(client).await.ends_with("goodbye"));
+    assert!(service.exit().await.is_some(), "the member should have drained");
+}
+
+#[tokio::test]
+async fn reader_of_a_split_websocket_is_aborted_after_the_timeout() {
+    let (mut service, _client, socket) = upgraded_connection(Duration::from_millis(10)).await;
+    let (mut reader, mut writer) = tokio::io::split(socket);
+    let reading = tokio::spawn(async move { reader.read_u8().await });
+    tokio::task::yield_now().await;
+    writer.write_all(b"hello").await.unwrap();
+
+    service.signal.notify_one();
+    assert!(service.exit().await.is_some(), "the member should have drained");
+    timeout(WITHIN, reading).await.unwrap().unwrap().unwrap_err();
 }
 
 #[tokio::test]
