@@ -4,6 +4,7 @@
 //! process prints what the other members of a real cluster would see.
 
 use std::{
+    cell::OnceCell,
     env,
     future::pending,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -27,7 +28,7 @@ use tokio::{
 use crate::{
     altered_backend::AlteredBackend,
     cluster::{Builder, Count, Supervisor, WITHIN, alone, eventually, id, ready},
-    logging::lines,
+    logging::{lines, listen},
 };
 
 /// The variable that is set in the test's own process.
@@ -174,6 +175,30 @@ fn member_leaves_if_its_runtime_is_never_dropped() {
     let (code, output) = run_program("member_leaves_if_its_runtime_is_never_dropped", || {
         let store = observed_store("store", SHORT);
         Box::leak(Box::new(two_threads())).block_on(start(&store, |_| ()));
+    });
+    assert!(code == 0 && output.contains(LEFT), "{output}");
+}
+
+#[test]
+fn member_leaves_if_its_handle_is_in_a_thread_local_value() {
+    thread_local! {
+        static MEMBER: OnceCell<Supervisor> = const { OnceCell::new() };
+    }
+
+    let name = "member_leaves_if_its_handle_is_in_a_thread_local_value";
+    let (code, output) = run_program(name, || {
+        listen();
+        let store = observed_store("store", SHORT);
+        let owner = thread::spawn(move || {
+            // The subscriber first uses its own thread-local value after this one, so that one is destroyed earlier.
+            MEMBER.with(|member| {
+                tracing::info!("starting the member");
+                member.set(one_thread().block_on(start(&store, |_| ()))).unwrap();
+            });
+        });
+
+        owner.join().unwrap();
+        assert_eq!(lines("handle was dropped").len(), 1);
     });
     assert!(code == 0 && output.contains(LEFT), "{output}");
 }

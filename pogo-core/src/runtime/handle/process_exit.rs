@@ -18,13 +18,15 @@ use std::{
 
 use crate::{
     LOG,
-    runtime::primitives::{clock::SystemClock, fifo_watch},
+    runtime::primitives::{clock::SystemClock, detached_log::log_detached, fifo_watch},
     time::Clock,
 };
 
 /// The longest wait for all members together. The manual promises less than 2 s.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(1900);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest time for which the drop of a handle waits for its log message.
+const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The drivers that were told to shut down because their last handle was dropped.
 static LEAVING: Mutex<Vec<DriverThread>> = Mutex::new(Vec::new());
@@ -65,7 +67,9 @@ impl DriverThread {
         // Hooks run in reverse order. A late one precedes the clean-up of C libraries that the backend may still need.
         INSTALLED.call_once(|| {
             if atexit(wait_for_drivers) != 0 {
-                tracing::warn!(target: LOG, "cannot install the exit hook; await `leave` before `main` returns");
+                log_in_drop(|| {
+                    tracing::warn!(target: LOG, "cannot install the exit hook; await `leave` before `main` returns");
+                });
             }
         });
 
@@ -77,6 +81,11 @@ impl DriverThread {
     fn is_running(&self) -> bool {
         self.process == process::id() && self.ready.has_changed().is_ok()
     }
+}
+
+/// Logs from the drop of a handle, which may be in a thread-local value.
+pub(super) fn log_in_drop(log: impl FnOnce() + Send + 'static) {
+    log_detached(LOG_TIMEOUT, log);
 }
 
 /// A part of every handle that notices a panic of `main`.

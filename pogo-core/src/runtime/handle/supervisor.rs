@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     declared::DeclaredSet,
     entity_support::SharedFacts,
-    process_exit::{DriverThread, PanicDetector},
+    process_exit::{DriverThread, PanicDetector, log_in_drop},
 };
 use crate::{
     LOG,
@@ -120,12 +120,15 @@ impl Drop for Inner {
         }
 
         if was_running && self.kinds.names().next().is_some() {
-            tracing::warn!(
-                target: LOG,
-                scope = self.scope.as_ref().map(Scope::as_str),
-                "the last `Supervisor` handle was dropped, so this member stops its children; keep the handle, and await \
-                 `run_until_shutdown`, `leave` or `shutdown`"
-            );
+            let scope = self.scope.clone();
+            log_in_drop(move || {
+                tracing::warn!(
+                    target: LOG,
+                    scope = scope.as_ref().map(Scope::as_str),
+                    "the last `Supervisor` handle was dropped, so this member stops its children; keep the handle, and await \
+                     `run_until_shutdown`, `leave` or `shutdown`"
+                );
+            });
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Any thread may use them.
 
 pub(super) mod clock;
+pub(super) mod detached_log;
 pub(super) mod fifo_watch;
 #[cfg(test)]
 pub(super) mod manual_clock;
