@@ -27,7 +27,6 @@ mod program {
             .backend(url)
             .name(name)
             .exclusivity(Exclusivity::Strict)
-            .abort_past_deadline()
             .kind_fn("blocker", |(): (), cx: ChildContext| async move { block(&cx) })
             .start()
             .await?;

@@ -1,5 +1,5 @@
-//! Tests strict children that block their thread past the fencing deadline (R16). With
-//! `abort_past_deadline`, the process aborts. Otherwise the child is reported as stuck and its
+//! Tests strict children that block their thread past the fencing deadline (R16). By
+//! default, the process aborts. With `never_abort`, the child is reported as stuck and its
 //! member starts no second instance.
 
 use std::{
@@ -165,7 +165,7 @@ fn blocking(builder: pogo::Builder, ledger: &Ledger) -> (pogo::Builder, mpsc::Se
     let (let_go, held) = mpsc::channel::<()>();
     let held = Arc::new(Mutex::new(held));
     let ledger = ledger.clone();
-    let builder = builder.exclusivity(Exclusivity::Strict);
+    let builder = builder.exclusivity(Exclusivity::Strict).never_abort();
     let builder = builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let held = Arc::clone(&held);
         let ledger = ledger.clone();

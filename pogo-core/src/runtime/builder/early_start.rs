@@ -16,6 +16,7 @@ use crate::{
     membership::{MembershipError, NameChoice, Role},
     runtime::{
         driver::{
+            process_abort::AbortPolicy,
             requirements::Requirements,
             startup::{Plan, launch},
         },
@@ -78,7 +79,7 @@ fn scout_plan(plan: &Plan) -> Result<Plan, StartError> {
         sets: Vec::new(),
         clock: Arc::clone(&plan.clock),
         runtime: plan.runtime.clone(),
-        abort_past_deadline: false,
+        abort_policy: AbortPolicy::Never,
         preflight: None,
         stop_request: None,
     })

@@ -31,6 +31,7 @@ use crate::{
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
+    memory,
     node::{AllowList, Config, Consistency, RestartPolicy, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     runtime::{
@@ -40,6 +41,7 @@ use crate::{
             kinds::{Closure, Kinds, Runnable, Typed},
         },
         driver::{
+            process_abort::AbortPolicy,
             requirements::Requirements,
             session::Joiner,
             startup::{Plan, launch},
@@ -123,7 +125,8 @@ pub struct Builder<B> {
     max_load: Option<f64>,
     join_timeout: Duration,
     request_timeout: Option<Duration>,
-    abort_past_deadline: bool,
+    /// `None` selects the default for the backend.
+    abort_policy: Option<AbortPolicy>,
     is_client: bool,
     /// Whether the caller serves its probes and handles signals while `start` runs.
     has_own_startup: bool,
@@ -427,12 +430,31 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Aborts the process (`SIGABRT` on Unix) if a strict child blocks its thread past its lease
-    /// deadline. Other members then see a crash rather than a slow member.
+    /// Keeps the process alive if a child still blocks a thread at its deadline. That child can then run beside its successor.
     ///
-    /// Before the deadline, or without this setting, such a child is reported as `Stuck`.
+    /// A singleton, strict or quorum child must have stopped before its member's lease or quorum expires. Pogo cannot interrupt a
+    /// thread. By default, it therefore aborts the process (`SIGABRT` on Unix) if such a child is blocking at that deadline:
+    ///
+    /// | Work of the child | Aborts the process |
+    /// |---|---|
+    /// | A poll or a closure of [`ChildContext::spawn_blocking`] that has lasted 200 ms | Yes |
+    /// | The same after a pause of the whole process that has outlasted the deadline | If it lasts another second |
+    /// | A future that is waiting | No. It is dropped |
+    /// | Tokio's own `spawn_blocking`, which DNS lookups use | Only with [`abort_past_deadline`](Self::abort_past_deadline) |
+    /// | Any work of an entity, or on `memory://` | Only with `abort_past_deadline`, and never for a sharded entity |
+    ///
+    /// With this setting, such a child is only reported as `Stuck`. Protect its writes with the [fencing token](ChildContext::token).
+    pub const fn never_abort(mut self) -> Self {
+        self.abort_policy = Some(AbortPolicy::Never);
+        self
+    }
+
+    /// Aborts the process if a singleton, strict or quorum child has not exited by its deadline, for any reason.
+    ///
+    /// This extends the default, which [`never_abort`](Self::never_abort) describes, to all work that the child's exit waits for.
+    /// A DNS lookup that hangs during an outage can then abort the process too. If you call both methods, the later call applies.
     pub const fn abort_past_deadline(mut self) -> Self {
-        self.abort_past_deadline = true;
+        self.abort_policy = Some(AbortPolicy::AnyWork);
         self
     }
 
@@ -628,7 +650,7 @@ impl<B: Backends> Builder<B> {
             restarts: Restarts::default(),
             join_timeout: Duration::from_secs(15),
             request_timeout: None,
-            abort_past_deadline: false,
+            abort_policy: None,
             is_client: false,
             has_own_startup: false,
             backends: PhantomData,
@@ -677,6 +699,11 @@ impl<B: Backends> Builder<B> {
             needs_durability: admission.protects_state || admission.checks_claims,
         };
 
+        // All members of an in-memory cluster share this process, which is usually a test.
+        let is_in_memory = backend.membership.name() == memory::NAME;
+        let default_abort_policy =
+            if is_in_memory { AbortPolicy::Never } else { AbortPolicy::BlockingCode };
+
         let joiner = Joiner { membership: backend.membership, join, seed };
         let plan = Plan {
             joiner,
@@ -687,7 +714,7 @@ impl<B: Backends> Builder<B> {
             sets,
             clock,
             runtime,
-            abort_past_deadline: self.abort_past_deadline,
+            abort_policy: self.abort_policy.unwrap_or(default_abort_policy),
             preflight: None,
             stop_request: None,
         };

@@ -52,7 +52,7 @@ impl<S> ChildContext<S> {
     /// |---|---|
     /// | The child is asked to stop | The closure may use the grace period. One second later, the child is [`Stuck`](crate::node::Status::Stuck) until the closure returns |
     /// | The child's future ends without a stop request | The child is `Stuck` if the closure takes more than another second |
-    /// | The member loses its lease or quorum, or shuts down while the child is stuck | A successor can start before the closure returns. Protect writes with the [fencing token](Self::token) |
+    /// | The member loses its lease or quorum, or shuts down while the child is stuck | If the child is a singleton, strict or quorum child, [the process aborts](crate::runtime::Builder::never_abort) before a successor starts, unless the closure has returned |
     /// | `main` returns | Tokio waits for the closure, unless the kind is [isolated](crate::runtime::Builder::isolate) |
     ///
     /// The simulator has no threads. It calls the closure in a task of the run, so the closure must not wait for another task.
@@ -135,6 +135,7 @@ struct Queued {
 impl Queued {
     fn call(self) {
         let run = &self.guard.0;
+        let _calling = run.closure_calls.enter();
         let is_past_deadline = run.fence.as_ref().is_some_and(Fence::is_past);
         if !is_past_deadline && !run.control().has_ended() {
             (self.work)(run);

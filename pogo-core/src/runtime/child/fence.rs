@@ -177,6 +177,11 @@ impl Fence {
     pub(in crate::runtime) fn is_past(&self) -> bool {
         self.valid_for().is_zero()
     }
+
+    /// Returns the time since the deadline, or zero if that is still ahead.
+    pub(in crate::runtime) fn overdue_by(&self) -> Duration {
+        self.0.clock.now().mono.since(self.deadline())
+    }
 }
 
 impl fmt::Debug for Fence {

@@ -8,7 +8,7 @@
 pub(super) mod context;
 pub(super) mod mailbox;
 
-mod active_polls;
+mod activity;
 pub(super) mod alarm;
 pub(super) mod blocking;
 pub(super) mod busy;

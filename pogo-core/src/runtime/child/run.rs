@@ -26,7 +26,7 @@ use tokio::{
 use tracing::{Instrument, Span};
 
 use super::{
-    active_polls::ActivePolls,
+    activity::Activity,
     alarm::AlarmState,
     blocking::Closures,
     busy::Guards,
@@ -69,7 +69,9 @@ pub(in crate::runtime) struct Run {
     /// The application's runtime.
     pub(super) runtime: Handle,
     pub(in crate::runtime) execution: Execution,
-    pub(in crate::runtime) polls: ActivePolls,
+    pub(in crate::runtime) polls: Activity,
+    /// The blocking closures that have a thread.
+    pub(in crate::runtime) closure_calls: Activity,
     notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
@@ -239,7 +241,8 @@ impl Run {
             supervisor,
             runtime,
             execution,
-            polls: ActivePolls::default(),
+            polls: Activity::default(),
+            closure_calls: Activity::default(),
             notices,
             control: Mutex::default(),
             changed: Notify::new(),
@@ -276,6 +279,16 @@ impl Run {
     pub(super) fn runtime_for_tasks(&self, control: &Control) -> Handle {
         let own = control.rare.as_ref().and_then(|rare| rare.own_runtime.as_ref());
         own.unwrap_or(&self.runtime).clone()
+    }
+
+    /// Wakes the thread that polls the run's tasks from `tokio::spawn`, if Pogo owns that thread. Returns a number that the
+    /// thread then changes, unless a task blocks it.
+    pub(in crate::runtime) fn probe_task_thread(&self) -> Option<u32> {
+        self.control().rare.as_ref()?.own_runtime.as_ref()?;
+
+        let polls = self.polls.begun();
+        self.update(|_| {});
+        Some(polls)
     }
 
     /// Prepares the run for spawning.

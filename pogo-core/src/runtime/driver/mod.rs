@@ -1,7 +1,7 @@
 //! The driver, which owns the node, the backend session and all timers.
 //!
 //! This code runs on the thread `pogo-driver`, so a child cannot block it (R24). [`startup`] spawns that thread, and
-//! [`event_loop`] is its main loop. After the driver has exited, [`process_abort`] may continue on a thread of its own.
+//! [`event_loop`] is its main loop. [`process_abort`] has a thread of its own, which can outlive the driver.
 //!
 //! [`simulation`](super::simulation) reuses [`assembly`], [`dispatcher`], [`run_table`] and [`quorum_fences`] on its caller's thread.
 
@@ -13,7 +13,7 @@ mod event_loop;
 mod hosting;
 mod monitoring;
 mod observers;
-mod process_abort;
+pub(super) mod process_abort;
 pub(super) mod quorum_fences;
 pub(super) mod requirements;
 pub(super) mod run_table;

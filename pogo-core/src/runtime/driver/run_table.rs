@@ -14,11 +14,7 @@ use std::{
 use bytes::Bytes;
 use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 
-use super::{
-    hosting::Hosting,
-    process_abort::{enforce, outlive_driver},
-    stuck_log,
-};
+use super::{hosting::Hosting, process_abort::DeadlineWatch, stuck_log};
 use crate::{
     host::{HostInput, is_hosted},
     id::{MemberName, RunId},
@@ -60,8 +56,7 @@ pub(in crate::runtime) struct RunTable {
     gate: Arc<Gate>,
     /// The handle that children get, or `None` for a `ChildRunner` without a supervisor.
     supervisor: Option<Supervisor<()>>,
-    /// Whether to abort the process if a strict run outlives its lease deadline.
-    abort_past_deadline: bool,
+    deadlines: DeadlineWatch,
     /// Whether all runs must stay on the thread of a simulation.
     is_simulated: bool,
     live: BTreeMap<RunId, Live>,
@@ -86,8 +81,6 @@ struct Live {
 enum StopTimer {
     Abort,
     Stuck,
-    /// Checks whether a stuck run has passed its lease deadline (R16).
-    Deadline,
 }
 
 impl RunTable {
@@ -103,7 +96,7 @@ impl RunTable {
             registry: Arc::default(),
             gate: Arc::default(),
             supervisor: None,
-            abort_past_deadline: false,
+            deadlines: DeadlineWatch::default(),
             is_simulated: false,
             live: BTreeMap::new(),
             prepared: Vec::new(),
@@ -113,8 +106,8 @@ impl RunTable {
         }
     }
 
-    pub(super) const fn abort_past_deadline(mut self, abort: bool) -> Self {
-        self.abort_past_deadline = abort;
+    pub(super) fn watched_by(mut self, deadlines: DeadlineWatch) -> Self {
+        self.deadlines = deadlines;
         self
     }
 
@@ -221,6 +214,11 @@ impl RunTable {
         );
         if self.without_state == Some(id) {
             run.control().has_lost_state = true;
+        }
+
+        if !is_hosted(id) {
+            let is_entity = || code.as_ref().is_some_and(|code| code.entity_settings().is_some());
+            self.deadlines.watch(&run, is_entity);
         }
 
         self.registry.begin(Arc::clone(&run));
@@ -370,7 +368,9 @@ impl RunTable {
 
     /// Aborts a stopping run if its deadline has passed, or sets a timer for that deadline.
     fn bound(&mut self, now: Timestamp, id: RunId) {
-        let Some(live) = self.live.get(&id) else { return };
+        let Some(live) = self.live.get(&id).filter(|live| !live.run.control().abort) else {
+            return;
+        };
         match live.bound() {
             Timestamp::MAX => {}
             bound if bound <= now => self.abort(now, id),
@@ -598,11 +598,8 @@ impl RunTable {
                     self.notify_host(now, HostNotice::Input(HostInput::Run(input)));
                 }
                 Some((_, StopTimer::Stuck)) => {
-                    let child = live.run.start.child.clone();
-                    self.watch_deadline(run);
-                    stuck.push(Input::ChildStuck { child, run });
+                    stuck.push(Input::ChildStuck { child: live.run.start.child.clone(), run });
                 }
-                Some((_, StopTimer::Deadline)) => self.watch_deadline(run),
                 None => {}
             }
         }
@@ -620,26 +617,12 @@ impl RunTable {
         self.set_timer(id, now + stuck_timeout, StopTimer::Stuck);
     }
 
-    /// Enforces `abort_past_deadline` for a stuck run. If the deadline is still ahead, sets a timer
-    /// to check again, because lease renewals keep extending it.
-    fn watch_deadline(&mut self, id: RunId) {
-        if !self.abort_past_deadline {
-            return;
-        }
-
-        let Some(live) = self.live.get(&id) else { return };
-        if let Some(deadline) = enforce(&live.run) {
-            self.set_timer(id, deadline, StopTimer::Deadline);
-        }
-    }
-
-    /// Sets a run's timer. Never replaces a `Stuck` or `Deadline` timer, and never postpones an
-    /// abort.
+    /// Sets a run's timer. Never replaces a `Stuck` timer, and never postpones an abort.
     fn set_timer(&mut self, id: RunId, at: Timestamp, timer: StopTimer) {
         let Some(live) = self.live.get_mut(&id) else { return };
 
         let keeps_current = match live.timer {
-            Some((_, StopTimer::Stuck | StopTimer::Deadline)) => true,
+            Some((_, StopTimer::Stuck)) => true,
             Some((current_at, StopTimer::Abort)) => timer == StopTimer::Abort && current_at <= at,
             None => false,
         };
@@ -682,12 +665,6 @@ impl Drop for RunTable {
             // Callers share this table. A strict run left in it would keep the session's lease
             // alive.
             self.registry.end(&live.run);
-        }
-
-        let runs = self.live.values().map(|live| &live.run);
-        let strict: Vec<_> = runs.filter(|run| run.lease_fence().is_some()).cloned().collect();
-        if self.abort_past_deadline && !strict.is_empty() {
-            outlive_driver(strict);
         }
     }
 }

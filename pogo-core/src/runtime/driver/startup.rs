@@ -28,6 +28,7 @@ use super::{
         freezes::Freezes, problem_log::ProblemLog, slow_failover::SlowFailover, story::Story,
         wait_log::WaitLog, watchdog::Watchdog,
     },
+    process_abort::{AbortPolicy, DeadlineWatch},
     quorum_fences::QuorumFences,
     requirements::Requirements,
     run_table::RunTable,
@@ -71,7 +72,7 @@ pub(in crate::runtime) struct Plan {
     pub(in crate::runtime) clock: Arc<dyn Clock>,
     /// The runtime on which children are spawned.
     pub(in crate::runtime) runtime: Handle,
-    pub(in crate::runtime) abort_past_deadline: bool,
+    pub(in crate::runtime) abort_policy: AbortPolicy,
     /// Runs beside the join. If it finishes first, the start returns without a session, or with the error.
     pub(in crate::runtime) preflight: Option<BoxFuture<'static, Result<(), StartError>>>,
     /// If this is set, the thread installs the signal handlers, and cancels it at a stop signal.
@@ -87,10 +88,13 @@ type Report = oneshot::Sender<Result<Launched, StartError>>;
 /// Starts the thread and waits for the join or the [preflight](Plan::preflight).
 pub(in crate::runtime) async fn launch(plan: Plan) -> Result<Launched, StartError> {
     warn_where_panics_abort();
+    let deadlines = DeadlineWatch::start(plan.abort_policy)
+        .map_err(|source| StartError::System { what: "a thread", source })?;
+
     let (report, started) = oneshot::channel();
     thread::Builder::new()
         .name("pogo-driver".to_owned())
-        .spawn(move || drive(plan, report))
+        .spawn(move || drive(plan, deadlines, report))
         .map_err(|source| StartError::System { what: "a thread", source })?;
     started.await.unwrap_or_else(|_| {
         let source = io::Error::other("it panicked during the join");
@@ -113,14 +117,15 @@ pub(in crate::runtime) async fn launch_in_virtual_time(
 
     let session = plan.requirements.join(&mut plan.joiner).await?;
     // A start in virtual time makes no checks.
-    let (unjoined, inner) = Unjoined::new(plan, false, Some(MemberClock(clock)));
+    let (unjoined, inner) =
+        Unjoined::new(plan, DeadlineWatch::default(), false, Some(MemberClock(clock)));
     Ok((inner, unjoined.into_driver(session).run().map(drop).boxed()))
 }
 
-fn drive(plan: Plan, report: Report) {
+fn drive(plan: Plan, deadlines: DeadlineWatch, report: Report) {
     match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
-            let ended = runtime.block_on(serve(plan, report));
+            let ended = runtime.block_on(serve(plan, deadlines, report));
             drop(runtime);
             // Drop this last, because `shutdown` returns as soon as it is dropped.
             drop(ended);
@@ -131,7 +136,11 @@ fn drive(plan: Plan, report: Report) {
     }
 }
 
-async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
+async fn serve(
+    mut plan: Plan,
+    deadlines: DeadlineWatch,
+    mut report: Report,
+) -> Option<fifo_watch::Sender<bool>> {
     let membership = Arc::clone(&plan.joiner.membership);
     let stop_request = plan.stop_request.clone();
     let preflight = plan.preflight.take().unwrap_or_else(|| future::pending().boxed());
@@ -157,7 +166,7 @@ async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<
     };
 
     let awaits_checks = joined.as_ref().is_none_or(|(session, _)| may_be_refused(&plan, session));
-    let (mut unjoined, mut inner) = Unjoined::new(plan, awaits_checks, None);
+    let (mut unjoined, mut inner) = Unjoined::new(plan, deadlines, awaits_checks, None);
     // An in-memory cluster ends with the process, so no other member would benefit from a wait.
     if membership.name() != memory::NAME {
         inner.awaited_driver = Some(DriverThread::new(inner.ready.clone()));
@@ -214,6 +223,7 @@ struct Unjoined {
 impl Unjoined {
     fn new(
         mut plan: Plan,
+        deadlines: DeadlineWatch,
         awaits_checks: bool,
         virtual_clock: Option<MemberClock>,
     ) -> (Self, Inner) {
@@ -227,7 +237,7 @@ impl Unjoined {
         let is_simulated = virtual_clock.is_some();
         let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
             .simulated(is_simulated)
-            .abort_past_deadline(plan.abort_past_deadline);
+            .watched_by(deadlines);
 
         let parts = Parts {
             commands: command_sender,

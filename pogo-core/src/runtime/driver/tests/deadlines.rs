@@ -12,7 +12,10 @@ use super::run_table::{Fixture, RUN, WITHIN, at};
 use crate::{
     node::{ExitReason, Input},
     runtime::{
-        child::fence::Fence, messages::notice::Notice, primitives::manual_clock::ManualClock,
+        child::fence::Fence,
+        driver::process_abort::{AbortPolicy, LEAD, Verdict, Watched},
+        messages::notice::Notice,
+        primitives::manual_clock::ManualClock,
     },
     spec::Shutdown,
     time::Timestamp,
@@ -51,22 +54,22 @@ async fn stuck_run_is_watched_until_its_renewed_deadline() {
             std::future::pending().await
         }
     });
-    fixture.runs = fixture.runs.abort_past_deadline(true);
     let (manual_clock, fence) = fence();
     fixture.start_strict(fence);
+    let mut watched = Watched::new(fixture.runs.run(RUN).unwrap(), AbortPolicy::BlockingCode);
     assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     fixture.stop(Shutdown::Immediate);
     let stuck = fixture.runs.fire_timers(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
-    assert_eq!(fixture.runs.next_timer(), Some(at(9_000)));
+    assert_eq!(watched.check(), Verdict::CheckIn(at(9_000).earlier_by(LEAD).since(at(0))));
 
     fixture.stop(Shutdown::Grace(Duration::from_secs(1)));
-    assert_eq!(fixture.runs.next_timer(), Some(at(9_000)), "the run was already aborted");
+    assert_eq!(fixture.runs.next_timer(), None, "the run was already aborted");
 
     renew(&manual_clock, at(5_000));
     manual_clock.now.store(at(9_000).as_nanos(), Ordering::SeqCst);
     assert!(fixture.runs.fire_timers(at(9_000)).is_empty(), "a stuck run is reported only once");
-    assert_eq!(fixture.runs.next_timer(), Some(at(14_000)));
+    assert_eq!(watched.check(), Verdict::CheckIn(at(14_000).earlier_by(LEAD).since(at(9_000))));
 
     let_go.send(()).unwrap();
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
@@ -99,9 +102,9 @@ async fn stopping_strict_run_is_aborted_by_its_deadline_regardless_of_grace_peri
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exited_run_with_a_pending_notice_is_not_stuck() {
     let mut fixture = Fixture::new(|_, _| std::future::pending());
-    fixture.runs = fixture.runs.abort_past_deadline(true);
     let (manual_clock, fence) = fence();
     fixture.start_strict(fence);
+    let mut watched = Watched::new(fixture.runs.run(RUN).unwrap(), AbortPolicy::AnyWork);
     fixture.stop(Shutdown::Immediate);
     let exited = loop {
         let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
@@ -111,6 +114,7 @@ async fn exited_run_with_a_pending_notice_is_not_stuck() {
     };
     manual_clock.now.store(at(20_000).as_nanos(), Ordering::SeqCst);
     assert!(fixture.runs.fire_timers(at(20_000)).is_empty());
+    assert_eq!(watched.check(), Verdict::Exited);
     let next_input = fixture.runs.notice(at(20_000), exited);
     assert_matches!(next_input, Some(Input::ChildExited { .. }));
 }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_test_support::wait::eventually;
+use pogo_test_support::wait::{eventually, yield_until};
 use tokio::{
     runtime::{Builder, Handle},
     sync::Notify,
@@ -36,29 +36,34 @@ const GRACE: Shutdown = Shutdown::Grace(Duration::from_secs(5));
 
 /// Blocking work that lasts until the test drops the sender that [`Work::new`] returns.
 #[derive(Clone)]
-struct Work {
+pub(super) struct Work {
     began: Arc<AtomicU32>,
     released: Arc<Mutex<mpsc::Receiver<()>>>,
 }
 
 impl Work {
-    fn new() -> (Self, mpsc::Sender<()>) {
+    pub(super) fn new() -> (Self, mpsc::Sender<()>) {
         let (release, released) = mpsc::channel();
         (Self { began: Arc::default(), released: Arc::new(Mutex::new(released)) }, release)
     }
 
-    fn block(&self) {
-        self.began.fetch_add(1, Ordering::SeqCst);
-        self.released.lock().unwrap().recv().unwrap_err();
+    pub(super) fn block(&self) {
+        assert!(!self.step());
     }
 
-    fn count(&self) -> u32 {
+    /// Blocks until the test sends a message, and returns `false` if it drops the sender instead.
+    pub(super) fn step(&self) -> bool {
+        self.began.fetch_add(1, Ordering::SeqCst);
+        self.released.lock().unwrap().recv().is_ok()
+    }
+
+    pub(super) fn count(&self) -> u32 {
         self.began.load(Ordering::SeqCst)
     }
 
-    async fn begins(&self) {
-        let has_begun = || async { if self.count() > 0 { Ok(()) } else { Err("not yet") } };
-        eventually("the work begins", WITHIN, has_begun).await;
+    pub(super) async fn begins(&self) {
+        // A timer would not fire if the work blocks the thread that drives the timers.
+        yield_until("the work begins", WITHIN, || self.count() > 0).await;
     }
 }
 
@@ -92,7 +97,7 @@ async fn start_leaving(work: &Work, is_isolated: bool, awaits_stop: bool) -> Fix
 }
 
 /// Waits until the child's future has ended, and handles the notices that the run has sent until then.
-async fn future_ends(fixture: &mut Fixture) {
+pub(super) async fn future_ends(fixture: &mut Fixture) {
     let run = Arc::clone(fixture.runs.run(RUN).unwrap());
     let has_ended = || async { if run.control().has_ended() { Ok(()) } else { Err("running") } };
     eventually("the future ends", WITHIN, has_ended).await;
