@@ -23,6 +23,8 @@ mod logging;
 mod moving;
 mod observing;
 mod problems;
+#[cfg(unix)]
+mod process_abort;
 mod process_exit;
 mod public_api;
 mod rejoining;
