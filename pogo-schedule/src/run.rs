@@ -123,6 +123,14 @@ impl Run {
         })
     }
 
+    /// Runs `future` so that the tasks and connections that it creates belong to the application, like [`ChildContext::shared`].
+    ///
+    /// # Cancel safety
+    /// This method is as cancel safe as `future`.
+    pub fn shared<F: IntoFuture>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        self.0.cx.shared(future)
+    }
+
     /// Adds lines of output. If the run does not succeed, the history keeps its last 20 lines, each
     /// cut to 200 bytes.
     pub fn log(&self, text: &str) {

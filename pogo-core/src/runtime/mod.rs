@@ -3,6 +3,7 @@
 //! Each supervisor has a driver with its own thread and runtime. The driver owns the node, the
 //! backend session and all timers. Children run on the runtime that called `start` (R24), so
 //! blocking or busy children cannot make the member appear dead. An [isolated](Builder::isolate) run has a runtime of its own.
+//! A job has one for [what it spawns](Builder::share_runtime).
 //!
 //! ```text
 //!   handles --commands--> driver <--notices-- runs (the caller's runtime)

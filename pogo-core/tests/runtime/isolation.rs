@@ -1,4 +1,4 @@
-//! `Builder::isolate` and `ChildContext::spawn_blocking` in a cluster. The driver's unit tests cover their timers.
+//! The runtimes of jobs, `Builder::isolate` and `ChildContext::spawn_blocking` in a cluster. The driver's unit tests cover their timers.
 
 use std::{
     future::{self, pending},
@@ -10,7 +10,7 @@ use std::{
 };
 
 use pogo_core::{
-    memory::HubConfig,
+    memory::{HubConfig, MemoryBackend},
     node::{Consistency, Status},
     runtime::{Callable, Child, ChildContext, Exit, internal::EntitySettings},
     spec::{ChildSpec, Exclusivity, Shutdown},
@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use crate::{
+    altered_backend::AlteredBackend,
     cluster::{Builder, Cluster, Count, Supervisor, WITHIN, alone, child, eventually, id, ready},
     logging::lines,
 };
@@ -47,6 +48,83 @@ impl Copies {
         });
         task.await?
     }
+}
+
+/// Returns a function that makes the members of a cluster whose backend looks like a server.
+fn on_store() -> impl Fn(&str) -> Builder {
+    let store = AlteredBackend { name: "store", ..AlteredBackend::new(MemoryBackend::isolated()) };
+    let store = Arc::new(store);
+    move |name| {
+        let builder = Supervisor::builder("test").membership(Arc::<AlteredBackend>::clone(&store));
+        builder.name(name).view_settle(Duration::from_millis(50))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spawned_tasks_of_jobs_end_before_their_successors_start() {
+    let builder = on_store();
+    let copies = [(); 3].map(|()| Copies::default());
+    let member = |name| {
+        let [relays, fixed, polled] = copies.clone();
+        let load = || future::ready(io::Result::Ok(vec![1_u8]));
+        builder(name)
+            .singleton("relay", move |_: ChildContext| relays.clone().spawn())
+            .tasks("queue", [1], move |_: u8, _: ChildContext| fixed.clone().spawn())
+            .configure("queue", |spec| spec.shutdown(Shutdown::Immediate))
+            .tasks_from("feed", WITHIN, load, move |_, _: ChildContext| polled.clone().spawn())
+    };
+    let old = ready(member("old")).await;
+    for job in &copies {
+        job.started.reaches(1).await;
+    }
+
+    let _new = ready(member("new")).await;
+    old.leave().await.unwrap();
+    for job in &copies {
+        job.started.reaches(2).await;
+        assert_eq!(job.overlaps.now(), 0);
+    }
+    assert!(lines("cancelling the tasks").concat().contains("kind=queue tasks=1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spawned_task_outlives_a_job_that_shares_the_runtime_or_is_in_memory() {
+    for builder in [on_store()("a").share_runtime("relay"), alone()] {
+        let copies = Copies::default();
+        let childs = copies.clone();
+        let builder = builder.singleton("relay", move |_: ChildContext| childs.clone().spawn());
+        let member = ready(builder).await;
+        copies.started.reaches(1).await;
+
+        member.shutdown().await;
+        assert_eq!(copies.dropped.now(), 0);
+    }
+}
+
+#[tokio::test]
+async fn only_a_job_can_share_the_runtime() {
+    let error = alone().kind(Sum).share_runtime(Sum::KIND).start().await.unwrap_err().to_string();
+    assert!(error.contains(r#""sum": it is not a job of this builder"#), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn job_without_remaining_tasks_keeps_its_runtime_for_the_next_member() {
+    let (sender, mut handles) = tokio::sync::mpsc::unbounded_channel();
+    let mut used = Vec::new();
+    for _ in 0..2 {
+        let sender = sender.clone();
+        let builder = on_store()("a").singleton("tidy", move |_: ChildContext| {
+            sender.send(runtime::Handle::current()).unwrap();
+            pending::<()>()
+        });
+        let member = ready(builder).await;
+        used.push(timeout(WITHIN, handles.recv()).await.unwrap().unwrap());
+        member.shutdown().await;
+    }
+
+    assert_eq!(used[0].id(), used[1].id());
+    assert_ne!(used[0].id(), runtime::Handle::current().id());
+    used[0].spawn(async {}).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

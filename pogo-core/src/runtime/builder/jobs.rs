@@ -12,7 +12,7 @@ use crate::{
     runtime::{
         child::{
             context::ChildContext,
-            definition::ChildError,
+            definition::{ChildError, Exit},
             function::{IntoExit, cancel_at_stop},
         },
         error::StartError,
@@ -32,8 +32,8 @@ impl<B: Backends> Builder<B> {
     /// or once it has awaited [`stopping`](ChildContext::stopping), [`busy`](ChildContext::busy) or
     /// [`next_request`](ChildContext::next_request).
     ///
-    /// A stop does not end work from `tokio::spawn` or tokio's `spawn_blocking`. Use [`ChildContext::spawn`] and
-    /// [`ChildContext::spawn_blocking`] instead, or [`isolate`](Self::isolate) the function.
+    /// What the function spawns through tokio ends with it, as [`share_runtime`](Self::share_runtime) describes. If it shares an
+    /// HTTP client or a lazy connection with other code, call that in [`ChildContext::shared`].
     ///
     /// If a release removes this call, the child stays pending until you [retire](crate::runtime::Supervisor::retire_kind) its kind.
     ///
@@ -55,7 +55,7 @@ impl<B: Backends> Builder<B> {
     {
         match sole_child(name) {
             Ok(spec) => self
-                .kind_fn(name, move |(): (), cx: ChildContext<S>| {
+                .job_fn(name, move |(): (), cx: ChildContext<S>| {
                     cancel_at_stop(cx.clone(), function(cx))
                 })
                 .declare(name, [spec.exclusivity(Exclusivity::Singleton)]),
@@ -92,7 +92,7 @@ impl<B: Backends> Builder<B> {
         E: Into<ChildError>,
         S: 'static,
     {
-        self.kind_fn(kind, move |row, cx: ChildContext<S>| {
+        self.job_fn(kind, move |row, cx: ChildContext<S>| {
             cancel_at_stop(cx.clone(), function(row, cx))
         })
         .declare_from(kind, interval, load)
@@ -166,6 +166,18 @@ impl<B: Backends> Builder<B> {
     ) -> Self {
         self.settings.push((kind.to_owned(), Arc::new(settings)));
         self
+    }
+
+    /// Registers the function of a job, whose spawned work ends with it.
+    pub(super) fn job_fn<A, S, F, Fut>(mut self, kind: &str, function: F) -> Self
+    where
+        F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Exit> + Send + 'static,
+        A: DeserializeOwned + Send + 'static,
+        S: 'static,
+    {
+        self.jobs.insert(kind.to_owned());
+        self.kind_fn(kind, function)
     }
 
     /// Makes `start` fail with `error`, unless an earlier call was invalid too.

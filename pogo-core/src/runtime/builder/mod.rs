@@ -69,7 +69,7 @@ use crate::{
 /// | Run a function once in the cluster | [`singleton`](Self::singleton) |
 /// | Run a function once for each element of a list | [`tasks`](Self::tasks) for a fixed list, [`tasks_from`](Self::tasks_from) for a query |
 /// | Give such functions their own settings | [`configure`](Self::configure) |
-/// | End the tasks that a function spawns through tokio | [`isolate`](Self::isolate) |
+/// | Change what happens to the tasks that a function spawns through tokio | [`isolate`](Self::isolate), [`share_runtime`](Self::share_runtime) |
 /// | Place workers by their size, and pace their starts | [`cost_of`](Self::cost_of), [`max_starts`](Self::max_starts) |
 /// | Register the code of a kind | [`kind`](Self::kind) for a type, [`kind_fn`](Self::kind_fn) for a function |
 /// | Run a fixed list of specs | [`declare`](Self::declare) |
@@ -111,6 +111,10 @@ pub struct Builder<B> {
     settings: Vec<(String, Configure)>,
     /// The argument of each call of `isolate`.
     isolated: Vec<String>,
+    /// The kinds of `singleton`, `tasks` and `tasks_from`.
+    jobs: BTreeSet<String>,
+    /// The argument of each call of `share_runtime`.
+    sharing_jobs: BTreeSet<String>,
     /// The arguments of `cost_of`, by kind.
     row_costs: BTreeMap<String, RowCost>,
     /// The arguments of `max_starts`, by kind.
@@ -324,7 +328,7 @@ impl<B: Backends> Builder<B> {
     {
         let specs = args.into_iter().map(|arg| task_spec(kind, &arg));
         match specs.collect::<Result<Vec<_>, _>>() {
-            Ok(specs) => self.kind_fn(kind, function).declare(kind, specs),
+            Ok(specs) => self.job_fn(kind, function).declare(kind, specs),
             Err(error) => self.with_error(error),
         }
     }
@@ -639,6 +643,8 @@ impl<B: Backends> Builder<B> {
             polled_modes: Vec::new(),
             settings: Vec::new(),
             isolated: Vec::new(),
+            jobs: BTreeSet::new(),
+            sharing_jobs: BTreeSet::new(),
             row_costs: BTreeMap::new(),
             start_limits: BTreeMap::new(),
             invalid_task: None,
@@ -667,7 +673,7 @@ impl<B: Backends> Builder<B> {
         self = self.complete_jobs()?;
         self.check_settings()?;
         self.apply_start_limits()?;
-        let kinds = self.checked_kinds()?;
+        let mut kinds = self.checked_kinds()?;
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
 
@@ -699,10 +705,12 @@ impl<B: Backends> Builder<B> {
             needs_durability: admission.protects_state || admission.checks_claims,
         };
 
-        // All members of an in-memory cluster share this process, which is usually a test.
-        let is_in_memory = backend.membership.name() == memory::NAME;
-        let default_abort_policy =
-            if is_in_memory { AbortPolicy::Never } else { AbortPolicy::BlockingCode };
+        // An in-memory cluster is usually a test, which must not abort, and whose paused clock must apply to its jobs.
+        let mut default_abort_policy = AbortPolicy::BlockingCode;
+        if backend.membership.name() == memory::NAME {
+            default_abort_policy = AbortPolicy::Never;
+            kinds.jobs.clear();
+        }
 
         let joiner = Joiner { membership: backend.membership, join, seed };
         let plan = Plan {
@@ -796,6 +804,7 @@ impl<B: Backends> Builder<B> {
         let mut kinds = Kinds::default();
         kinds.host = self.host;
         kinds.isolated = self.checked_isolation()?;
+        kinds.jobs = self.checked_jobs()?;
 
         for (kind, code) in std::mem::take(&mut self.kinds) {
             let kind = Kind::new(kind)?;

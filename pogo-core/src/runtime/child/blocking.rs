@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use tokio::sync::oneshot;
+use tokio::{runtime::Handle, sync::oneshot};
 
 use super::{
     context::ChildContext,
@@ -43,8 +43,8 @@ pub(super) struct Closures {
 
 /// # Run blocking work
 impl<S> ChildContext<S> {
-    /// Calls `work` on a thread for blocking work, and returns a future of its result. Unlike with tokio's `spawn_blocking`, the
-    /// run ends only after the closure, so neither a restart nor a planned move overlaps it.
+    /// Calls `work` on a thread for blocking work, and returns a future of its result. The run ends only after the closure,
+    /// so no later run overlaps it. Tokio's `spawn_blocking` gives a weaker guarantee, and only in a [job](crate::runtime::Builder::share_runtime).
     ///
     /// Pogo cannot interrupt the closure. Keep each call shorter than the child's grace period:
     ///
@@ -138,6 +138,8 @@ impl Queued {
         let _calling = run.closure_calls.enter();
         let is_past_deadline = run.fence.as_ref().is_some_and(Fence::is_past);
         if !is_past_deadline && !run.control().has_ended() {
+            let job_runtime = run.job_runtime();
+            let _entered = job_runtime.as_ref().map(Handle::enter);
             (self.work)(run);
         }
     }

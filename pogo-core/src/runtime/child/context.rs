@@ -103,6 +103,7 @@ impl CheckpointError {
 /// | Handle requests | [`next_request`](Self::next_request) |
 /// | Wake up at a given time | [`set_alarm`](Self::set_alarm), [`alarm`](Self::alarm) |
 /// | Spawn work that ends with this run | [`spawn`](Self::spawn), [`spawn_blocking`](Self::spawn_blocking) |
+/// | Call a client that other code uses too | [`shared`](Self::shared) |
 /// | Be restarted after a hang | [`watchdog`](Self::watchdog) |
 /// | Call or start other children | [`supervisor`](Self::supervisor) |
 ///

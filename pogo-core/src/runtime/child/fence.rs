@@ -9,6 +9,7 @@
 use std::{
     fmt,
     pin::Pin,
+    ptr,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -29,6 +30,11 @@ pub(in crate::runtime) const KILL: Duration = Duration::from_millis(100);
 /// A source of the time at which a lease expires.
 pub(in crate::runtime) trait Lease: Send + Sync {
     fn deadline(&self) -> Option<Timestamp>;
+
+    /// Returns a number that is the same for all values that stand for one lease, as long as any of them exists.
+    fn id(&self) -> usize {
+        ptr::from_ref(self).addr()
+    }
 }
 
 /// The hold of a session that has `failover` on a store (R50).
@@ -64,6 +70,10 @@ impl Lease for SessionLease {
         // The fence subtracts the lease's margin, but the hold's deadline already has one of its own.
         Some(lease.min(hold.deadline() + self.margin))
     }
+
+    fn id(&self) -> usize {
+        Arc::as_ptr(&self.presence).addr()
+    }
 }
 
 /// A lease that is renewed explicitly, for a quorum or a manually driven node.
@@ -87,7 +97,7 @@ impl Lease for ManualLease {
 pub(in crate::runtime) struct Fence(Arc<Inner>);
 
 /// The distance between the expiry of the lease and the deadline of the run.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Offset {
     /// A strict run must have ended this long before the expiry.
     Margin(Duration),
@@ -160,6 +170,13 @@ impl Fence {
 
     pub(in crate::runtime) fn is_of_lease(&self) -> bool {
         matches!(self.0.offset, Offset::Margin(_))
+    }
+
+    /// Returns whether this deadline is still ahead, and follows the same renewals as that of `other`.
+    pub(super) fn expires_with(&self, other: &Self) -> bool {
+        let source =
+            |fence: &Self| (fence.0.lease.as_ref().map(|lease| lease.id()), fence.0.offset);
+        source(self) == source(other) && !self.is_past()
     }
 
     /// Keeps a later renewal from reviving a run whose deadline has passed.

@@ -1,10 +1,13 @@
 //! Runs an application's function that need not know about Pogo.
 
-use std::any::TypeId;
+use std::{any::TypeId, pin::pin};
+
+use futures_util::{FutureExt, future::Fuse};
 
 use super::{
     context::ChildContext,
     definition::{ChildError, Exit},
+    run::Execution,
 };
 
 /// What the function of a job may return: nothing, `!`, or a `Result<(), E>` whose error converts to [`ChildError`].
@@ -72,9 +75,16 @@ pub(in crate::runtime) async fn cancel_at_stop<S: 'static>(
         !observes_stop && !cx.run.mailbox.has_reader()
     };
 
+    let mut function = pin!(function.fuse());
     tokio::select! {
         biased;
-        output = function => output.into_exit(),
-        true = unnoticed_stop, if is_stateless => Ok(()),
+        output = &mut function => return output.into_exit(),
+        true = unnoticed_stop, if is_stateless => {}
     }
+
+    // As after an abort, what the destructors spawn belongs to the application. A cancelled sqlx query leaves such a task until
+    // the server responds, and that task must not cause the job's runtime to be closed.
+    let _entered = (cx.run.execution == Execution::Job).then(|| cx.run.runtime.enter());
+    function.set(Fuse::terminated());
+    Ok(())
 }

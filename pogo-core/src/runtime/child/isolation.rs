@@ -77,22 +77,27 @@ fn execute(mut exit: ExitNotice, kind: &dyn Runnable) {
 
 /// Builds a runtime that polls none of its tasks after the run's deadline.
 fn build_runtime(run: &Arc<Run>) -> io::Result<Runtime> {
+    let fence = run.fence.clone();
+    let run = Arc::downgrade(run);
+    let mut builder = fenced_builder(move || {
+        if fence.as_ref().is_some_and(Fence::is_past)
+            && let Some(run) = run.upgrade()
+        {
+            run.update(|_| {});
+        }
+    });
+    builder.thread_name(THREAD_NAME).build()
+}
+
+/// Returns the builder of a runtime whose root future can end it before any task is polled past a deadline.
+///
+/// The root future must have a timer for the deadline. Tokio's clock stands still while the machine is suspended, so
+/// `wake_if_past` is also called whenever the thread wakes.
+pub(super) fn fenced_builder(wake_if_past: impl Fn() + Send + Sync + 'static) -> Builder {
     let mut builder = Builder::new_current_thread();
     // Checking the timers after every task lets the root future act before the next one.
-    builder.enable_all().thread_name(THREAD_NAME).event_interval(1);
-
-    if let Some(fence) = run.fence.clone() {
-        // Tokio's clock stands still while the machine is suspended, so no timer fires after a resume.
-        let run = Arc::downgrade(run);
-        builder.on_thread_unpark(move || {
-            if fence.is_past()
-                && let Some(run) = run.upgrade()
-            {
-                run.update(|_| {});
-            }
-        });
-    }
-    builder.build()
+    builder.enable_all().event_interval(1).on_thread_unpark(wake_if_past);
+    builder
 }
 
 /// Wakes the root future at each deadline, so that it checks the fence. The driver may be too late after a pause of the process.

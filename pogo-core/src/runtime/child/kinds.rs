@@ -76,6 +76,8 @@ pub(in crate::runtime) struct Kinds {
     pub(in crate::runtime) host: HostConfig,
     /// The kinds whose runs get a thread and runtime of their own.
     pub(in crate::runtime) isolated: BTreeSet<Kind>,
+    /// The kinds that have a runtime for what their runs spawn, unless they are isolated.
+    pub(in crate::runtime) jobs: BTreeSet<Kind>,
 }
 
 impl Kinds {

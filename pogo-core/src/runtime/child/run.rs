@@ -34,6 +34,7 @@ use super::{
     fence::{Fence, Fenced},
     health::{Condition, Explanations},
     isolation,
+    job_runtime::{JobRuntime, within},
     kinds::Runnable,
     mailbox::Mailbox,
     poll_gate::Gate,
@@ -72,7 +73,7 @@ pub(in crate::runtime) struct Run {
     pub(in crate::runtime) polls: Activity,
     /// The blocking closures that have a thread.
     pub(in crate::runtime) closure_calls: Activity,
-    notices: UnboundedSender<Notice>,
+    pub(super) notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
     /// The queue of incoming calls. Allocated lazily, because most children are never called.
@@ -84,6 +85,8 @@ pub(in crate::runtime) struct Run {
 pub(in crate::runtime) enum Execution {
     /// The application's runtime and its threads for blocking work.
     Shared,
+    /// The same, but what the run spawns or opens through tokio belongs to a [`JobRuntime`].
+    Job,
     /// A thread and runtime that the run owns.
     Isolated,
     /// The runtime of a simulation, which must not use other threads.
@@ -96,6 +99,11 @@ pub(in crate::runtime) enum Execution {
 pub(in crate::runtime) struct Control {
     pub(in crate::runtime) stop: Option<StopReason>,
     pub(in crate::runtime) abort: bool,
+    /// The runtime of the run's job, until the run is over.
+    job: Option<JobRuntime>,
+    has_left_job: bool,
+    /// Whether the run must end, because that runtime has been closed.
+    pub(super) lacks_runtime: bool,
     /// The waker of the run's task, woken on every change.
     task: Option<Waker>,
     pub(super) finished: bool,
@@ -281,9 +289,34 @@ impl Run {
         own.unwrap_or(&self.runtime).clone()
     }
 
+    /// Returns the runtime that the run's code must enter, if it belongs to a job.
+    pub(super) fn job_runtime(&self) -> Option<Handle> {
+        self.control().job.as_ref().map(|job| job.handle().clone())
+    }
+
+    /// Adds the run to a runtime of its job.
+    fn join_job(self: &Arc<Self>) -> Result<(), ExitReason> {
+        // Such a run would never be polled, and must not cost a runtime of its own.
+        if self.fence.as_ref().is_some_and(Fence::is_past) {
+            return Err(ExitReason::Aborted);
+        }
+
+        let job = JobRuntime::join(self).map_err(|error| {
+            ExitReason::Unstartable(format!(
+                "the operating system could not provide a runtime for the job: {error}"
+            ))
+        })?;
+        self.control().job = Some(job);
+        Ok(())
+    }
+
     /// Wakes the thread that polls the run's tasks from `tokio::spawn`, if Pogo owns that thread. Returns a number that the
     /// thread then changes, unless a task blocks it.
     pub(in crate::runtime) fn probe_task_thread(&self) -> Option<u32> {
+        let job = self.control().job.clone();
+        if let Some(job) = job {
+            return job.probe();
+        }
         self.control().rare.as_ref()?.own_runtime.as_ref()?;
 
         let polls = self.polls.begun();
@@ -461,7 +494,8 @@ impl Run {
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut control = self.control();
         control.task.get_or_insert_with(|| task.clone()).clone_from(task);
-        if control.abort || control.tasks.as_ref().is_some_and(|tasks| tasks.failure.is_some()) {
+        let has_task_failed = control.tasks.as_ref().is_some_and(|tasks| tasks.failure.is_some());
+        if control.abort || control.lacks_runtime || has_task_failed {
             return true;
         }
 
@@ -479,6 +513,10 @@ impl Run {
         kind: &dyn Runnable,
     ) -> impl Future<Output = ExitReason> + use<> {
         let mut child = kind.start(Arc::clone(&self));
+        if let Some(runtime) = self.job_runtime() {
+            child = Box::pin(within(runtime, child));
+        }
+
         let span = self.span();
         // A disabled span must not add memory to every run.
         if !span.is_disabled() {
@@ -523,7 +561,8 @@ impl Run {
             return;
         }
 
-        let may_block = self.execution == Execution::Isolated || control.has_closures();
+        let owns_runtime = matches!(self.execution, Execution::Isolated | Execution::Job);
+        let may_block = owns_runtime || control.has_closures();
         // Blocking work cannot be aborted, so it keeps the grace period of a stop. The driver already has a timer for that.
         let needs_timer = if may_block { control.stop.is_none() } else { control.tasks.is_some() };
         if needs_timer {
@@ -554,6 +593,13 @@ impl Prepared {
             return isolation::spawn(exit, kind);
         }
 
+        if exit.run.execution == Execution::Job
+            && let Err(reason) = exit.run.join_job()
+        {
+            exit.reason = reason;
+            return;
+        }
+
         let runtime = exit.run.runtime.clone();
         runtime.spawn(async move {
             exit.reason = match kind {
@@ -578,22 +624,52 @@ impl std::fmt::Debug for Prepared {
 }
 
 /// A drop guard that sends the run's exit notice, however its task ends. If blocking closures remain, it leaves that to the last one.
+/// The last run of a job then leaves it to the job's runtime.
+#[derive(Debug)]
 pub(super) struct ExitNotice {
     pub(super) run: Arc<Run>,
     pub(super) reason: ExitReason,
 }
 
+impl ExitNotice {
+    /// Passes a copy of this guard to the work that remains, and returns `false` if there is none.
+    fn defer(&self) -> bool {
+        let copy = || Self { run: Arc::clone(&self.run), reason: self.reason.clone() };
+        let mut control = self.run.control();
+
+        // Tasks remain if the runtime has dropped the run, and another thread may still be executing one.
+        if let Some(tasks) = control.tasks.take() {
+            control.stage = Stage::Ended;
+            drop(control);
+            self.run.notify(Notice::Ending(self.run.start.run));
+            tasks.abort_then_drop(copy());
+            return true;
+        }
+
+        if control.has_closures() {
+            self.run.mark_ended(&mut control);
+            control.rare().closures.deferred_exit = Some(self.reason.clone());
+            return true;
+        }
+
+        if let Some(job) = control.job.clone().filter(|_| !control.has_left_job) {
+            self.run.mark_ended(&mut control);
+            control.has_left_job = true;
+            drop(control);
+            job.leave(copy());
+            return true;
+        }
+
+        // No work can be added from now on.
+        control.stage = Stage::Ended;
+        false
+    }
+}
+
 impl Drop for ExitNotice {
     fn drop(&mut self) {
-        // Tasks remain if the runtime has dropped the run, and another thread may still be executing one.
-        let tasks = {
-            let mut control = self.run.control();
-            control.tasks.take().inspect(|_| control.stage = Stage::Ended)
-        };
-        if let Some(tasks) = tasks {
-            self.run.notify(Notice::Ending(self.run.start.run));
-            let exit = Self { run: Arc::clone(&self.run), reason: self.reason.clone() };
-            return tasks.abort_then_drop(exit);
+        if self.defer() {
+            return;
         }
 
         let has_failed = matches!(self.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
@@ -603,16 +679,11 @@ impl Drop for ExitNotice {
 
         let (explanations, finished, state) = {
             let mut control = self.run.control();
-            if control.has_closures() {
-                self.run.mark_ended(&mut control);
-                control.rare().closures.deferred_exit = Some(self.reason.clone());
-                return;
-            }
-
-            control.stage = Stage::Ended;
             control.is_over = true;
             // The waker would keep the task allocated for as long as any `ChildContext` exists.
             control.task = None;
+            // The handle would likewise keep the runtime's file descriptors open.
+            control.job = None;
 
             if let Some(usage) = control.usage_at_exit(&self.reason) {
                 self.run.report_usage(usage);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use tokio::task::JoinSet;
+use tokio::{runtime::Handle, task::JoinSet};
 use tracing::Instrument;
 
 use super::{
@@ -62,10 +62,12 @@ impl Run {
         let Some(deferred_exit) = self.share_deferred_exit() else { return };
 
         let run = Arc::clone(self);
+        let job_runtime = self.job_runtime();
         let task = async move {
             let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
             let task = poll_fn(|context| {
                 let _polling = run.polls.enter();
+                let _entered = job_runtime.as_ref().map(Handle::enter);
                 task.as_mut().poll(context)
             });
 

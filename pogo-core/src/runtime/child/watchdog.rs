@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::{
     context::ChildContext,
+    job_runtime::within,
     run::{Execution, Run},
     subtasks::Failure,
 };
@@ -70,7 +71,8 @@ impl<S> ChildContext<S> {
             self.run.control().tasks.get_or_insert_default();
             self.run.runtime.spawn(task);
         } else {
-            self.spawn(task);
+            // The timers of a job's runtime stand still while one of its tasks blocks.
+            self.spawn(within(self.run.runtime.clone(), task));
         }
         Watchdog { has_progressed }
     }

@@ -233,6 +233,8 @@ impl RunTable {
             Execution::Simulated
         } else if self.kinds.isolated.contains(&spec.kind) {
             Execution::Isolated
+        } else if self.kinds.jobs.contains(&spec.kind) {
+            Execution::Job
         } else {
             Execution::Shared
         }

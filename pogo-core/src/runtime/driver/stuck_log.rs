@@ -30,6 +30,14 @@ fn log_run(run: &Run, kinds: &Kinds) {
     let member = Escaped(&run.member);
     let kind = &run.start.spec.kind;
 
+    let has_own_code = run.polls.any() || run.control().has_closures();
+    if run.execution == Execution::Job && !has_own_code {
+        return tracing::warn!(
+            target: LOG, %child, %member,
+            "work that a job has spawned through tokio is stuck at shutdown; exit the process now, before another member starts the job"
+        );
+    }
+
     if run.execution == Execution::Isolated {
         return tracing::warn!(
             target: LOG, %child, %member,

@@ -5,7 +5,7 @@ use crate::{
     node::{ChildInfo, ExitReason, PendingReason, Status},
 };
 
-const RETURNING_FUNCTION: &str = "but it must run until it is stopped: loop in its function, and await its work. Also make sure \
+const RETURNING_FUNCTION: &str = "but it must run until it is stopped: loop in its function, and await its work. Unless it is a singleton, also make sure \
     that its tasks end with it, through `cx.spawn` or `Builder::isolate`; otherwise each restart adds a copy of a task from `tokio::spawn`";
 
 const RETURNING_PROGRAM: &str = "but it must run until it is stopped: keep the program in the foreground, or set \

@@ -1,6 +1,7 @@
 //! Unit tests for the driver's components. Integration tests cover the driver as a whole.
 
 mod deadlines;
+mod job_runtime;
 mod process_abort;
 mod run_table;
 mod session;

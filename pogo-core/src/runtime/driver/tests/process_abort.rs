@@ -86,15 +86,12 @@ impl Observer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_code_aborts_at_the_deadline_of_a_lease_or_quorum() {
     for how in [Blocks::Function, Blocks::Subtask, Blocks::Closure, Blocks::TokioTask] {
-        for fence in [fence(), quorum_fence()] {
+        for (fence, is_isolated) in [(fence(), false), (quorum_fence(), false), (fence(), true)] {
             let (work, release) = Work::new();
             let childs = work.clone();
             let code = move |_, cx| block(how, childs.clone(), cx);
-            let mut fixture = if matches!(how, Blocks::TokioTask) {
-                Fixture::isolated(code)
-            } else {
-                Fixture::new(code)
-            };
+            let mut fixture =
+                if is_isolated { Fixture::isolated(code) } else { Fixture::job(code) };
             let mut observer = Observer::start(&mut fixture, fence, AbortPolicy::BlockingCode);
             work.begins().await;
 

@@ -69,6 +69,16 @@ impl Fixture {
         Self::with(kinds, Handle::current(), Closure::erase(code))
     }
 
+    pub(super) fn job<F, Fut>(code: F) -> Self
+    where
+        F: Fn(u32, ChildContext<u32>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Exit> + Send + 'static,
+    {
+        let mut kinds = Kinds::default();
+        kinds.jobs.insert(Kind::new("k").unwrap());
+        Self::with(kinds, Handle::current(), Closure::erase(code))
+    }
+
     fn with(mut kinds: Kinds, runtime: Handle, code: Arc<dyn Runnable>) -> Self {
         assert!(kinds.add(Kind::new("k").unwrap(), code));
         let (sender, notices) = mpsc::unbounded_channel();
@@ -80,32 +90,33 @@ impl Fixture {
     }
 
     fn start_as(&mut self, kind: &str, args: &serde_json::Value, inherited: Option<Bytes>) {
-        self.start_behind(None, kind, args, inherited);
+        self.start_behind(RUN, None, kind, args, inherited);
     }
 
     /// Starts a strict child.
     pub(super) fn start_strict(&mut self, fence: Fence) {
-        self.start_behind(Some(fence), "k", &json!(1), None);
+        self.start_behind(RUN, Some(fence), "k", &json!(1), None);
+    }
+
+    /// Starts one of several workers. Its argument and the id of its run are `number`.
+    pub(super) fn start_worker(&mut self, number: u64, fence: Option<Fence>) {
+        self.start_behind(RunId::new(number), fence, "k", &json!(number), None);
     }
 
     fn start_behind(
         &mut self,
+        run: RunId,
         fence: Option<Fence>,
         kind: &str,
         args: &serde_json::Value,
         inherited: Option<Bytes>,
     ) {
-        let child = ChildId::new("c").unwrap();
+        let child =
+            ChildId::new(if run == RUN { "c".to_owned() } else { format!("c{args}") }).unwrap();
         let kind = Kind::new(kind).unwrap();
         let spec = ChildSpec::of_kind(child.clone(), kind, Args::from_value(args));
-        let start = StartChild {
-            child,
-            run: RUN,
-            spec: Arc::new(spec),
-            attempt: 1,
-            inherited,
-            token: None,
-        };
+        let start =
+            StartChild { child, run, spec: Arc::new(spec), attempt: 1, inherited, token: None };
         self.runs.start(MemberName::new("m").unwrap(), start, fence);
         self.runs.launch();
     }

@@ -108,7 +108,7 @@ pub(super) async fn future_ends(fixture: &mut Fixture) {
     }
 }
 
-fn assert_is_stuck_at(millis: u64, fixture: &mut Fixture) {
+pub(super) fn assert_is_stuck_at(millis: u64, fixture: &mut Fixture) {
     assert!(fixture.runs.fire_timers(at(millis - 1)).is_empty());
     let stuck = fixture.runs.fire_timers(at(millis));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
