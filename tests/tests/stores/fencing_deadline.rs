@@ -96,7 +96,7 @@ async fn until_ended(process: &mut Process) -> ExitStatus {
 }
 
 /// Reads the host's monotonic clock, which is comparable across processes.
-fn monotonic() -> Duration {
+pub(crate) fn monotonic() -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
     let [seconds, nanos] =
         [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("negative timestamp"));

@@ -80,6 +80,8 @@ mod hung_disk;
 #[cfg(test)]
 mod idle;
 #[cfg(test)]
+mod job_faults;
+#[cfg(test)]
 mod jobs;
 #[cfg(test)]
 mod lost_members;
@@ -108,6 +110,8 @@ mod restored;
 mod rotation;
 #[cfg(test)]
 mod server_host;
+#[cfg(test)]
+mod shared_clients;
 #[cfg(test)]
 mod slow_link;
 #[cfg(test)]
