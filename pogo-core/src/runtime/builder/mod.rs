@@ -31,6 +31,7 @@ use crate::{
     host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
+    memory,
     node::{AllowList, Config, Consistency, RestartPolicy, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     runtime::{
@@ -40,6 +41,7 @@ use crate::{
             kinds::{Closure, Kinds, Runnable, Typed},
         },
         driver::{
+            process_abort::AbortPolicy,
             requirements::Requirements,
             session::Joiner,
             startup::{Plan, launch},
@@ -67,7 +69,7 @@ use crate::{
 /// | Run a function once in the cluster | [`singleton`](Self::singleton) |
 /// | Run a function once for each element of a list | [`tasks`](Self::tasks) for a fixed list, [`tasks_from`](Self::tasks_from) for a query |
 /// | Give such functions their own settings | [`configure`](Self::configure) |
-/// | End the tasks that a function spawns through tokio | [`isolate`](Self::isolate) |
+/// | Change what happens to the tasks that a function spawns through tokio | [`isolate`](Self::isolate), [`share_runtime`](Self::share_runtime) |
 /// | Place workers by their size, and pace their starts | [`cost_of`](Self::cost_of), [`max_starts`](Self::max_starts) |
 /// | Register the code of a kind | [`kind`](Self::kind) for a type, [`kind_fn`](Self::kind_fn) for a function |
 /// | Run a fixed list of specs | [`declare`](Self::declare) |
@@ -109,6 +111,10 @@ pub struct Builder<B> {
     settings: Vec<(String, Configure)>,
     /// The argument of each call of `isolate`.
     isolated: Vec<String>,
+    /// The kinds of `singleton`, `tasks` and `tasks_from`.
+    jobs: BTreeSet<String>,
+    /// The argument of each call of `share_runtime`.
+    sharing_jobs: BTreeSet<String>,
     /// The arguments of `cost_of`, by kind.
     row_costs: BTreeMap<String, RowCost>,
     /// The arguments of `max_starts`, by kind.
@@ -123,7 +129,8 @@ pub struct Builder<B> {
     max_load: Option<f64>,
     join_timeout: Duration,
     request_timeout: Option<Duration>,
-    abort_past_deadline: bool,
+    /// `None` selects the default for the backend.
+    abort_policy: Option<AbortPolicy>,
     is_client: bool,
     /// Whether the caller serves its probes and handles signals while `start` runs.
     has_own_startup: bool,
@@ -321,7 +328,7 @@ impl<B: Backends> Builder<B> {
     {
         let specs = args.into_iter().map(|arg| task_spec(kind, &arg));
         match specs.collect::<Result<Vec<_>, _>>() {
-            Ok(specs) => self.kind_fn(kind, function).declare(kind, specs),
+            Ok(specs) => self.job_fn(kind, function).declare(kind, specs),
             Err(error) => self.with_error(error),
         }
     }
@@ -427,12 +434,31 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Aborts the process (`SIGABRT` on Unix) if a strict child blocks its thread past its lease
-    /// deadline. Other members then see a crash rather than a slow member.
+    /// Keeps the process alive if a child still blocks a thread at its deadline. That child can then run beside its successor.
     ///
-    /// Before the deadline, or without this setting, such a child is reported as `Stuck`.
+    /// A singleton, strict or quorum child must have stopped before its member's lease or quorum expires. Pogo cannot interrupt a
+    /// thread. By default, it therefore aborts the process (`SIGABRT` on Unix) if such a child is blocking at that deadline:
+    ///
+    /// | Work of the child | Aborts the process |
+    /// |---|---|
+    /// | A poll or a closure of [`ChildContext::spawn_blocking`] that has lasted 200 ms | Yes |
+    /// | The same after a pause of the whole process that has outlasted the deadline | If it lasts another second |
+    /// | A future that is waiting | No. It is dropped |
+    /// | Tokio's own `spawn_blocking`, which DNS lookups use | Only with [`abort_past_deadline`](Self::abort_past_deadline) |
+    /// | Any work of an entity, or on `memory://` | Only with `abort_past_deadline`, and never for a sharded entity |
+    ///
+    /// With this setting, such a child is only reported as `Stuck`. Protect its writes with the [fencing token](ChildContext::token).
+    pub const fn never_abort(mut self) -> Self {
+        self.abort_policy = Some(AbortPolicy::Never);
+        self
+    }
+
+    /// Aborts the process if a singleton, strict or quorum child has not exited by its deadline, for any reason.
+    ///
+    /// This extends the default, which [`never_abort`](Self::never_abort) describes, to all work that the child's exit waits for.
+    /// A DNS lookup that hangs during an outage can then abort the process too. If you call both methods, the later call applies.
     pub const fn abort_past_deadline(mut self) -> Self {
-        self.abort_past_deadline = true;
+        self.abort_policy = Some(AbortPolicy::AnyWork);
         self
     }
 
@@ -617,6 +643,8 @@ impl<B: Backends> Builder<B> {
             polled_modes: Vec::new(),
             settings: Vec::new(),
             isolated: Vec::new(),
+            jobs: BTreeSet::new(),
+            sharing_jobs: BTreeSet::new(),
             row_costs: BTreeMap::new(),
             start_limits: BTreeMap::new(),
             invalid_task: None,
@@ -628,7 +656,7 @@ impl<B: Backends> Builder<B> {
             restarts: Restarts::default(),
             join_timeout: Duration::from_secs(15),
             request_timeout: None,
-            abort_past_deadline: false,
+            abort_policy: None,
             is_client: false,
             has_own_startup: false,
             backends: PhantomData,
@@ -645,7 +673,7 @@ impl<B: Backends> Builder<B> {
         self = self.complete_jobs()?;
         self.check_settings()?;
         self.apply_start_limits()?;
-        let kinds = self.checked_kinds()?;
+        let mut kinds = self.checked_kinds()?;
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
 
@@ -677,6 +705,13 @@ impl<B: Backends> Builder<B> {
             needs_durability: admission.protects_state || admission.checks_claims,
         };
 
+        // An in-memory cluster is usually a test, which must not abort, and whose paused clock must apply to its jobs.
+        let mut default_abort_policy = AbortPolicy::BlockingCode;
+        if backend.membership.name() == memory::NAME {
+            default_abort_policy = AbortPolicy::Never;
+            kinds.jobs.clear();
+        }
+
         let joiner = Joiner { membership: backend.membership, join, seed };
         let plan = Plan {
             joiner,
@@ -687,7 +722,7 @@ impl<B: Backends> Builder<B> {
             sets,
             clock,
             runtime,
-            abort_past_deadline: self.abort_past_deadline,
+            abort_policy: self.abort_policy.unwrap_or(default_abort_policy),
             preflight: None,
             stop_request: None,
         };
@@ -769,6 +804,7 @@ impl<B: Backends> Builder<B> {
         let mut kinds = Kinds::default();
         kinds.host = self.host;
         kinds.isolated = self.checked_isolation()?;
+        kinds.jobs = self.checked_jobs()?;
 
         for (kind, code) in std::mem::take(&mut self.kinds) {
             let kind = Kind::new(kind)?;

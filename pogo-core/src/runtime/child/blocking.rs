@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use tokio::sync::oneshot;
+use tokio::{runtime::Handle, sync::oneshot};
 
 use super::{
     context::ChildContext,
@@ -43,8 +43,8 @@ pub(super) struct Closures {
 
 /// # Run blocking work
 impl<S> ChildContext<S> {
-    /// Calls `work` on a thread for blocking work, and returns a future of its result. Unlike with tokio's `spawn_blocking`, the
-    /// run ends only after the closure, so neither a restart nor a planned move overlaps it.
+    /// Calls `work` on a thread for blocking work, and returns a future of its result. The run ends only after the closure,
+    /// so no later run overlaps it. Tokio's `spawn_blocking` gives a weaker guarantee, and only in a [job](crate::runtime::Builder::share_runtime).
     ///
     /// Pogo cannot interrupt the closure. Keep each call shorter than the child's grace period:
     ///
@@ -52,7 +52,7 @@ impl<S> ChildContext<S> {
     /// |---|---|
     /// | The child is asked to stop | The closure may use the grace period. One second later, the child is [`Stuck`](crate::node::Status::Stuck) until the closure returns |
     /// | The child's future ends without a stop request | The child is `Stuck` if the closure takes more than another second |
-    /// | The member loses its lease or quorum, or shuts down while the child is stuck | A successor can start before the closure returns. Protect writes with the [fencing token](Self::token) |
+    /// | The member loses its lease or quorum, or shuts down while the child is stuck | If the child is a singleton, strict or quorum child, [the process aborts](crate::runtime::Builder::never_abort) before a successor starts, unless the closure has returned |
     /// | `main` returns | Tokio waits for the closure, unless the kind is [isolated](crate::runtime::Builder::isolate) |
     ///
     /// The simulator has no threads. It calls the closure in a task of the run, so the closure must not wait for another task.
@@ -135,8 +135,11 @@ struct Queued {
 impl Queued {
     fn call(self) {
         let run = &self.guard.0;
+        let _calling = run.closure_calls.enter();
         let is_past_deadline = run.fence.as_ref().is_some_and(Fence::is_past);
         if !is_past_deadline && !run.control().has_ended() {
+            let job_runtime = run.job_runtime();
+            let _entered = job_runtime.as_ref().map(Handle::enter);
             (self.work)(run);
         }
     }
