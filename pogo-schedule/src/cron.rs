@@ -12,7 +12,7 @@ use croner::{
 };
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
-use crate::record::rfc3339;
+use crate::{ScheduleError, pitfalls, record::rfc3339};
 
 const MAX_INTERVAL_SECONDS: u64 = 366 * 24 * 60 * 60;
 
@@ -21,8 +21,8 @@ const MAX_INTERVAL_SECONDS: u64 = 366 * 24 * 60 * 60;
 pub(crate) struct CronSchedule {
     rule: Rule,
     zone: TimeZone,
-    /// Whether the expression looks like one for Quartz, which would select other weekdays.
-    pub(crate) is_ambiguous: bool,
+    /// Why the expression is refused, unless it is already stored.
+    pub(crate) pitfall: Option<ScheduleError>,
 }
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl CronSchedule {
         let rule = rule.map_err(|error| {
             format!("invalid schedule {schedule:?} ({error}): use a form such as \"0 3 * * *\" or \"@every 90s\"")
         })?;
-        let parsed = Self { rule, zone, is_ambiguous: differs_in_quartz(&fields) };
+        let parsed = Self { rule, zone, pitfall: pitfalls::find(schedule, &fields) };
         if parsed.after(SystemTime::UNIX_EPOCH).is_none() {
             return Err(format!("schedule {schedule:?} is never due: check its day and month"));
         }
@@ -151,24 +151,6 @@ fn parse_cron(fields: &[&str]) -> Result<Rule, String> {
         return Ok(Rule::Cron(vec![cron, parse(FixedTimeRule::All)?]));
     }
     Ok(Rule::Cron(vec![cron]))
-}
-
-/// Returns whether an expression looks like Quartz and depends on how weekdays are numbered.
-///
-/// Other dialects have adopted seconds, `?`, `L` and `#` with cron's numbering, so one of these
-/// traits alone does not indicate Quartz.
-fn differs_in_quartz(fields: &[&str]) -> bool {
-    let [_, _, .., day, _, weekday] = fields else { return false };
-    let traits = [fields.len() == 6, *day == "?", weekday.contains(['L', 'l', '#'])];
-    let depends_on_numbering = weekday.split(',').any(|entry| {
-        let days = entry.split(['/', '#']).next().unwrap_or_default();
-        // `MON/2` ends on Saturday in Quartz, and on Sunday here.
-        let is_open_range = entry.contains('/') && !days.contains(['*', '-']);
-        is_open_range
-            || days.eq_ignore_ascii_case("L")
-            || days.contains(|it: char| it.is_ascii_digit())
-    });
-    depends_on_numbering && traits.into_iter().filter(|it| *it).count() >= 2
 }
 
 #[cfg(test)]
@@ -294,21 +276,6 @@ mod tests {
                 due = cron.after(due).unwrap();
                 assert!(cron.show(due).starts_with(expected), "{schedule}: {}", cron.show(due));
             }
-        }
-    }
-
-    #[test]
-    fn numbered_weekdays_in_quartz_forms_are_ambiguous() {
-        let is_ambiguous = |schedule| CronSchedule::new(schedule, None).unwrap().is_ambiguous;
-        for schedule in
-            ["0 0 9 ? * 6L", "0 9 ? * 6L", "0 0 9 ? * 2-6", "0 0 9 * * 6#3", "0 0 9 ? * MON/2"]
-        {
-            assert!(is_ambiguous(schedule), "{schedule}");
-        }
-        for schedule in
-            ["0 0 9 ? * FRI#3", "0 0 9 * * 1-5", "0 0 9 L * ?", "0 9 * * 5L", "0 9 ? * 1"]
-        {
-            assert!(!is_ambiguous(schedule), "{schedule}");
         }
     }
 }

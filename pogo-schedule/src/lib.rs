@@ -44,6 +44,7 @@ mod driver;
 mod machine;
 mod metrics;
 mod older_data;
+mod pitfalls;
 mod record;
 mod run;
 mod schedule;

@@ -57,6 +57,15 @@ pub enum ScheduleError {
          name the days, as in MON-FRI, FRI#3 or FRIL (the last Friday)"
     )]
     Ambiguous(String),
+    /// The expression does not have the due times that it appears to name, such as `*/90 * * * *` or `@every 5M`.
+    #[error("schedule {expression:?} is misleading, because {reason}")]
+    #[non_exhaustive]
+    Misleading {
+        /// The expression.
+        expression: String,
+        /// What is wrong with it, and the remedy.
+        reason: String,
+    },
     /// A temporary child is never started again, so its schedule would end.
     #[error(
         "a schedule with `restart: temporary` ends when its member stops: remove `restart` from \
@@ -95,19 +104,21 @@ impl Schedule {
     /// such as `@every 90s`. Times are in UTC unless there is a prefix such as `CRON_TZ=Asia/Tokyo`.
     ///
     /// # Errors
-    /// Returns [`ScheduleError`] if the expression is invalid, ambiguous or never due.
+    /// Returns [`ScheduleError`] if the expression is invalid, ambiguous, misleading or never due.
     pub fn new(expression: &str) -> Result<Self, ScheduleError> {
         let schedule = Self::lenient(expression, None)?;
         schedule.check_expression()?;
         Ok(schedule)
     }
 
-    /// Parses the schedule of a `command` child, which may be stored without having been checked. If the expression is
-    /// ambiguous, the schedule runs and reports itself unhealthy.
+    /// Parses an expression that is already stored, for example in a child's arguments or in your database. `timezone` is an
+    /// alternative to the prefix `CRON_TZ=`.
+    ///
+    /// Unlike [`new`](Self::new), this accepts an ambiguous or misleading expression. Such a schedule runs, and its child
+    /// reports itself unhealthy. Use `new` to validate an expression before you store it.
     ///
     /// # Errors
-    /// Returns [`ScheduleError::Invalid`] if the expression or time zone is invalid.
-    #[doc(hidden)]
+    /// Returns [`ScheduleError::Invalid`] if the expression or time zone is invalid, or if the expression is never due.
     pub fn lenient(expression: &str, timezone: Option<&str>) -> Result<Self, ScheduleError> {
         Ok(Self {
             expression: expression.to_owned(),
@@ -205,22 +216,15 @@ impl Schedule {
     /// Checks that a child with this spec can run the schedule.
     ///
     /// # Errors
-    /// Returns [`ScheduleError`] if the child is temporary or uses start-first handover.
+    /// Returns [`ScheduleError`] if the child is temporary or uses start-first handover, or if [`new`](Self::new) would refuse
+    /// the expression.
     pub fn check(&self, spec: &ChildSpec) -> Result<(), ScheduleError> {
-        if spec.handover == Handover::StartFirst {
-            return Err(ScheduleError::StartFirst);
-        }
-        if spec.restart == Restart::Temporary {
-            return Err(ScheduleError::Temporary);
-        }
+        check_spec(spec)?;
         self.check_expression()
     }
 
     fn check_expression(&self) -> Result<(), ScheduleError> {
-        if self.cron.is_ambiguous {
-            return Err(ScheduleError::Ambiguous(self.expression.clone()));
-        }
-        Ok(())
+        self.cron.pitfall.clone().map_or(Ok(()), Err)
     }
 
     /// Calls `job` once per due time, until the child is asked to stop.
@@ -229,7 +233,7 @@ impl Schedule {
     /// fails only that run. The scheduler sets the child's readiness, state, status and health.
     ///
     /// # Errors
-    /// Fails if [`check`](Self::check) rejects the child's spec, or if the inherited state is invalid.
+    /// Fails if the child is temporary or uses start-first handover, or if the inherited state is invalid.
     ///
     /// # Cancel safety
     /// Dropping the future drops the active run. The child's next instance records it as interrupted.
@@ -241,14 +245,22 @@ impl Schedule {
     where
         F: Future<Output = Exit> + Send,
     {
-        let warning = match self.check(cx.spec()) {
-            Ok(()) => None,
-            Err(error @ ScheduleError::Ambiguous(_)) => Some(error.to_string()),
-            Err(error) => return Err(error.into()),
-        };
+        check_spec(cx.spec())?;
+        let warning = self.cron.pitfall.as_ref().map(ToString::to_string);
+
         // The box keeps the future small for kinds whose children are not all scheduled.
         Box::pin(driver::run(self, cx, warning, job)).await
     }
+}
+
+fn check_spec(spec: &ChildSpec) -> Result<(), ScheduleError> {
+    if spec.handover == Handover::StartFirst {
+        return Err(ScheduleError::StartFirst);
+    }
+    if spec.restart == Restart::Temporary {
+        return Err(ScheduleError::Temporary);
+    }
+    Ok(())
 }
 
 /// Parses the [`identity`](Schedule::identity) of a stored schedule.

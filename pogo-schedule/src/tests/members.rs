@@ -42,6 +42,7 @@ impl Child for Job {
     async fn run(&self, args: String, cx: ChildContext<ScheduleState>) -> Exit {
         let schedule = match args.as_str() {
             "stored" => Schedule::lenient("0 15 10 ? * 6L", None)?,
+            "misleading" => Schedule::lenient("*/90 * * * *", None)?,
             _ => Schedule::new("@daily")?,
         };
         schedule.clock(|| from_millis(1_000_000)).run(&cx, |run| work(&args, run)).await
@@ -136,15 +137,18 @@ async fn run_survives_a_changed_grace_period_and_then_gets_it() {
 }
 
 #[tokio::test]
-async fn ambiguous_schedule_is_refused_unless_it_is_already_stored() {
-    assert!(Schedule::new("0 15 10 ? * 6L").unwrap_err().to_string().contains("FRIL"));
+async fn refused_expression_that_is_already_stored_runs_and_is_reported() {
     let member = join("stored", "a", 1).await;
-    let id = start(&member, "stored", Restart::Permanent).await;
-    wait_until(&member, &id, |it| it.unhealthy.is_some_and(|it| it.contains("Quartz"))).await;
-    assert_eq!(
-        trigger(&member, &id).await.unwrap().wait().await.unwrap().outcome,
-        Outcome::Succeeded
-    );
+    for (behaviour, said) in [("stored", "Quartz"), ("misleading", "90 minutes")] {
+        let id = start(&member, behaviour, Restart::Permanent).await;
+        wait_until(&member, &id, |child| {
+            child.unhealthy.is_some_and(|reason| reason.contains(said))
+        })
+        .await;
+
+        let run = trigger(&member, &id).await.unwrap().wait().await.unwrap();
+        assert_eq!(run.outcome, Outcome::Succeeded);
+    }
 }
 
 #[tokio::test]
