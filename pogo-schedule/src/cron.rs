@@ -10,7 +10,10 @@ use croner::{
     Cron, JobType,
     parser::{CronParser, FixedTimeRule, Year},
 };
-use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
+use jiff::{
+    Timestamp, ZonedDateTime,
+    tz::{TimeZone, TimeZoneDatabase},
+};
 
 use crate::{ScheduleError, pitfalls, record::rfc3339};
 
@@ -37,7 +40,7 @@ impl CronSchedule {
     /// Parses an expression. The time zone defaults to UTC, so that all members agree.
     pub(crate) fn new(schedule: &str, zone: Option<&str>) -> Result<Self, String> {
         let mut fields: Vec<_> = schedule.split_whitespace().collect();
-        let zone = take_zone(&mut fields, zone)?;
+        let (zone, zone_pitfall) = find_zone(take_zone_name(&mut fields, zone)?)?;
         let rule = match fields.as_slice() {
             [first, rest @ ..] if first.eq_ignore_ascii_case("@every") => parse_interval(rest),
             fields => parse_cron(fields),
@@ -45,7 +48,9 @@ impl CronSchedule {
         let rule = rule.map_err(|error| {
             format!("invalid schedule {schedule:?} ({error}): use a form such as \"0 3 * * *\" or \"@every 90s\"")
         })?;
-        let parsed = Self { rule, zone, pitfall: pitfalls::find(schedule, &fields) };
+
+        let pitfall = pitfalls::find(schedule, &fields).or(zone_pitfall);
+        let parsed = Self { rule, zone, pitfall };
         if parsed.after(SystemTime::UNIX_EPOCH).is_none() {
             return Err(format!("schedule {schedule:?} is never due: check its day and month"));
         }
@@ -103,8 +108,11 @@ fn round_down(time: SystemTime, step_seconds: u64) -> Option<SystemTime> {
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds - seconds % step_seconds))
 }
 
-/// Removes a leading `CRON_TZ=` or `TZ=` field, and returns the schedule's time zone.
-fn take_zone(fields: &mut Vec<&str>, setting: Option<&str>) -> Result<TimeZone, String> {
+/// Removes a leading `CRON_TZ=` or `TZ=` field, and returns the name of the schedule's time zone.
+fn take_zone_name<'a>(
+    fields: &mut Vec<&'a str>,
+    setting: Option<&'a str>,
+) -> Result<&'a str, String> {
     let mut name = setting.unwrap_or("UTC");
     if let Some(("CRON_TZ" | "TZ", inline)) =
         fields.first().copied().and_then(|it| it.split_once('='))
@@ -118,9 +126,22 @@ fn take_zone(fields: &mut Vec<&str>, setting: Option<&str>) -> Result<TimeZone, 
         name = inline;
         fields.remove(0);
     }
-    TimeZone::get(name).map_err(|_unknown| {
-        format!("unknown time zone {name:?}: use a name such as \"Europe/Berlin\"")
-    })
+    Ok(name)
+}
+
+/// Returns the rules that the program bundles for the zone `name`, because those of the machines may differ.
+///
+/// A stored schedule can name a zone that only the machine has, such as `posix/Europe/Berlin`. That zone comes with a pitfall.
+fn find_zone(name: &str) -> Result<(TimeZone, Option<ScheduleError>), String> {
+    if let Ok(zone) = TimeZoneDatabase::bundled().get(name) {
+        return Ok((zone, None));
+    }
+
+    let unknown = format!("unknown time zone {name:?}: use a name such as \"Europe/Berlin\"");
+    match TimeZone::get(name) {
+        Ok(zone) => Ok((zone, Some(ScheduleError::Invalid(unknown)))),
+        Err(_not_found) => Err(unknown),
+    }
 }
 
 fn parse_interval(words: &[&str]) -> Result<Rule, String> {
@@ -155,6 +176,8 @@ fn parse_cron(fields: &[&str]) -> Result<Rule, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::{env, fs, process::Command};
+
     use super::*;
 
     fn time(text: &str) -> SystemTime {
@@ -166,6 +189,45 @@ mod tests {
         let table = CronSchedule::new("0 3 * * *", Some("Europe/Berlin")).unwrap();
         let next = table.after(time("2026-12-20T11:00:00Z")).unwrap();
         assert_eq!(table.show(next), "2026-12-21T03:00:00+01:00");
+    }
+
+    /// The test repeats itself in a process whose machine has only a wrong Berlin and a zone of its own.
+    #[test]
+    fn zones_of_the_machine_change_no_due_time() {
+        const NAME: &str = "cron::tests::zones_of_the_machine_change_no_due_time";
+        const MARKER: &str = "POGO_TEST_HAS_WRONG_ZONES";
+
+        if env::var_os(MARKER).is_none() {
+            let zones = tempfile::tempdir().unwrap();
+            fs::create_dir(zones.path().join("Europe")).unwrap();
+            for name in ["Europe/Berlin", "Europe/Private"] {
+                fs::write(zones.path().join(name), zone_without_offset()).unwrap();
+            }
+
+            let mut test = Command::new(env::current_exe().unwrap());
+            let output = test
+                .args([NAME, "--exact"])
+                .env(MARKER, "yes")
+                .env("TZDIR", zones.path())
+                .output()
+                .unwrap();
+            assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+            return;
+        }
+
+        let first = |zone| dues("0 3 * * *", zone, "2026-01-20T00:00:00Z", 1);
+        assert_eq!(first("Europe/Berlin"), ["2026-01-20T02:00:00Z"]);
+        assert_eq!(first("US/Eastern"), ["2026-01-20T08:00:00Z"]);
+
+        // Only a schedule that is already stored can use the machine's own zone.
+        assert_eq!(first("Europe/Private"), ["2026-01-20T03:00:00Z"]);
+        assert!(crate::Schedule::new("CRON_TZ=Europe/Private 0 3 * * *").is_err());
+    }
+
+    /// Returns a `TZif` file with one type of local time, and no transitions.
+    fn zone_without_offset() -> Vec<u8> {
+        let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes);
+        [b"TZif".as_slice(), &[0; 16], counts.as_flattened(), &[0; 6], b"UTC\0"].concat()
     }
 
     /// Returns the first `count` due times after `after`, in UTC.
