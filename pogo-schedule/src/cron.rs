@@ -91,6 +91,27 @@ impl CronSchedule {
         self.before(time) == Some(time)
     }
 
+    /// Returns the zone's offset from UTC at `time` in seconds, if the expression names fixed times of the day.
+    pub(crate) fn utc_offset(&self, time: SystemTime) -> Option<i32> {
+        let Rule::Cron(readings) = &self.rule else { return None };
+        readings.first().filter(|cron| cron.determine_job_type() == JobType::FixedTime)?;
+
+        Some(self.zone.to_offset(Timestamp::try_from(time).ok()?).seconds())
+    }
+
+    /// Returns the time up to which no run is owed, if a scheduler whose zone had `former_offset` has handled the due times up to `cursor`.
+    ///
+    /// If that zone was ahead, the same local times come again. As after daylight saving time, they are due only once.
+    pub(crate) fn handled_until(
+        &self,
+        cursor: SystemTime,
+        former_offset: Option<i32>,
+    ) -> SystemTime {
+        let offsets = former_offset.zip(self.utc_offset(cursor));
+        let lead = offsets.and_then(|(former, own)| u64::try_from(former.saturating_sub(own)).ok());
+        cursor + Duration::from_secs(lead.unwrap_or_default())
+    }
+
     /// Formats a time in the schedule's time zone.
     pub(crate) fn show(&self, time: SystemTime) -> String {
         let local = self.local(time).map(|it| it.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string());

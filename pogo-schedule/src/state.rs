@@ -48,6 +48,9 @@ pub(crate) struct LastRun {
 pub(crate) struct Progress {
     /// Due times up to this one have been queued or skipped. In Unix milliseconds.
     pub(crate) cursor: u64,
+    /// The zone's offset from UTC at the cursor, in seconds. A successor with other rules for the zone needs it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) utc_offset: Option<i32>,
     pub(crate) queue: VecDeque<Pending>,
     /// Since when the next run has not been waiting for another run. In Unix milliseconds.
     pub(crate) ready_since: u64,

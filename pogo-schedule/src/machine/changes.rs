@@ -11,7 +11,7 @@ use super::{
 use crate::{
     Missed, RunRecord,
     cron::CronSchedule,
-    record::{from_millis, to_millis},
+    record::from_millis,
     schedule::parse_identity,
     state::{Origin, Pending},
 };
@@ -25,7 +25,7 @@ impl Machine<'_> {
         let Some(former) = parse_identity(identity) else {
             // A new job has no stored expression either.
             self.skip_pending(|it| it.run.trigger.is_none(), CHANGED);
-            self.progress.cursor = to_millis(cursor.max(self.now.wall));
+            self.set_cursor(cursor.max(self.now.wall));
             return;
         };
 
@@ -35,8 +35,9 @@ impl Machine<'_> {
 
         // A due time whose jitter has not passed stays ahead of the cursor, so that it does not start early.
         let until = self.due_until();
-        self.queue_owed(&common_due_times(cron, &former, cursor, until));
-        self.progress.cursor = to_millis(cursor.max(until));
+        let handled = former.handled_until(cursor, self.progress.utc_offset);
+        self.queue_owed(&common_due_times(cron, &former, handled, until));
+        self.set_cursor(cursor.max(until));
     }
 
     /// Queues the sorted due times `owed`, except those that the policy for missed runs skips.

@@ -17,7 +17,7 @@ use pogo_core::{id::MemberName, spec::Shutdown};
 pub(crate) use self::{queue::is_missed, status::Status};
 use crate::{
     Outcome, RunRecord, Schedule, ScheduleState,
-    record::{from_millis, shorten, to_millis},
+    record::{shorten, to_millis},
     state::{LastRun, Origin, Pending, Progress},
 };
 
@@ -117,10 +117,10 @@ impl<'a> Machine<'a> {
         };
         machine.finish(End::Interrupted(NO_RESULT.to_owned()), Vec::new());
         machine.progress.repeats.retain(|it| it.pending.failures < schedule.attempts);
-        if let Some(identity) = former {
-            machine.take_over_from(&identity);
+        match former {
+            Some(identity) => machine.take_over_from(&identity),
+            None => machine.restore_cursor(),
         }
-        machine.set_cursor(from_millis(machine.progress.cursor));
         machine.advance(now);
         machine
     }

@@ -62,7 +62,18 @@ impl Machine<'_> {
 
     pub(super) fn set_cursor(&mut self, time: SystemTime) {
         self.progress.cursor = to_millis(time);
+        self.progress.utc_offset = self.schedule.cron.utc_offset(time);
         self.next_due = self.schedule.cron.after(time);
+    }
+
+    /// Continues from the stored cursor, which a release with other rules for the time zone may have written.
+    pub(super) fn restore_cursor(&mut self) {
+        let cron = &self.schedule.cron;
+        let cursor = from_millis(self.progress.cursor);
+        let utc_offset = self.progress.utc_offset.or_else(|| cron.utc_offset(cursor));
+
+        self.progress.utc_offset = utc_offset;
+        self.next_due = cron.after(cron.handled_until(cursor, utc_offset));
     }
 
     pub(super) fn queue_due_times(&mut self) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::*;
-use crate::{Missed, Outcome::*, Overlap};
+use crate::{Missed, Outcome::*, Overlap, record::from_millis};
 
 const DAY: u64 = 86_400;
 const MIDNIGHT: u64 = 20_000 * DAY;
@@ -194,6 +194,30 @@ fn stored_expression_that_cannot_be_parsed_owes_nothing_and_keeps_its_history() 
     let mut machine = resume(&changed, &state, 200);
     assert_eq!(machine.run_all_at(210), [210]);
     assert_eq!(machine.outcomes()[0], (60, Interrupted, 1));
+}
+
+#[test]
+fn nightly_job_runs_once_a_night_if_a_deploy_changes_the_rules_of_its_zone() {
+    const HOUR: u64 = 3_600;
+    let with_rules_of = |zone| {
+        let mut schedule = Schedule::lenient("0 3 * * *", Some(zone)).unwrap();
+        schedule.identity = "nightly".to_owned();
+        schedule
+    };
+    let ahead = with_rules_of("Etc/GMT-2");
+    let behind = with_rules_of("Etc/GMT-1");
+
+    let mut machine = new(&ahead);
+    assert_eq!(machine.run_all_at(HOUR), [HOUR]);
+    for now in [HOUR + 60, 12 * HOUR] {
+        let moved = resume(&behind, &machine.state(), now).state();
+        let mut successor = resume(&behind, &moved, now);
+        assert_eq!(successor.start_at(12 * HOUR), None);
+        assert_eq!(successor.run_all_at(DAY + 2 * HOUR), [DAY + 2 * HOUR]);
+    }
+
+    let mut successor = resume(&ahead, &new(&behind).state(), HOUR + 60);
+    assert_eq!(successor.run_all_at(12 * HOUR), [HOUR]);
 }
 
 #[test]
