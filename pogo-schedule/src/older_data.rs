@@ -9,11 +9,8 @@ use crate::{
 
 /// Reconstructs the progress. No run is owed up to `until`, and `begun` is the due time of the active run.
 pub(crate) fn progress(until: u64, begun: Option<u64>, last: Option<LastRun>) -> Progress {
-    let active = begun.map(|due| Pending {
-        run: RunRecord { outcome: Outcome::Running, ..RunRecord::new(from_millis(due)) },
-        origin: Origin::Due,
-        failures: 0,
-    });
+    let running = |due| RunRecord { outcome: Outcome::Running, ..RunRecord::new(from_millis(due)) };
+    let active = begun.map(|due| Pending::new(running(due), Origin::Due));
     let started = Started::all_until(until);
 
     let mut progress = Progress { cursor: until, active, started, ..Progress::default() };

@@ -23,8 +23,8 @@ use crate::{ScheduleState, machine::End, record::shorten};
 /// The number of lines of output that are kept.
 const OUTPUT_LINES: usize = 20;
 
-/// An error, with its reason, that marks a run as interrupted instead of failed. The run is repeated
-/// at once if [`retry`](crate::Schedule::retry) is set.
+/// An error, with its reason, that marks a run as interrupted instead of failed. The run is then
+/// repeated as [`retry`](crate::Schedule::retry) describes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Interrupted(pub String);

@@ -17,6 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{Run, RunRecord, ScheduleState, cron::CronSchedule, driver};
 
 const DEFAULT_BACKOFF: Duration = Duration::from_secs(10);
+/// The limit keeps a run that crashes its member from doing so for ever.
+const DEFAULT_RETRIES: u32 = 3;
 /// The limit of the jitter, and of the delay between attempts.
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_hours(24);
 
@@ -88,7 +90,8 @@ pub struct Schedule {
     pub(crate) missed: Missed,
     pub(crate) overlap: Overlap,
     pub(crate) time_limit: Option<Duration>,
-    pub(crate) retry: bool,
+    /// How often a run is repeated at once after an interruption.
+    pub(crate) retries: u32,
     pub(crate) attempts: u32,
     pub(crate) backoff: Duration,
     jitter: Duration,
@@ -127,7 +130,7 @@ impl Schedule {
             missed: Missed::default(),
             overlap: Overlap::default(),
             time_limit: None,
-            retry: false,
+            retries: DEFAULT_RETRIES,
             attempts: 1,
             backoff: DEFAULT_BACKOFF,
             jitter: Duration::ZERO,
@@ -152,16 +155,18 @@ impl Schedule {
         Self { time_limit: limit.into(), ..self }
     }
 
-    /// Sets whether a run is repeated if a crash or a stop of the child interrupts it. The default
-    /// is `false`. Failed runs are repeated only with [`attempts`](Self::attempts).
+    /// Sets whether a run is repeated if a crash or a stop of the child interrupts it, as in a deploy.
+    ///
+    /// By default, such a run is repeated at once, at most three times. `true` removes that limit. Pass `false` if it is better
+    /// to lose a run than to repeat part of its work. Failed runs are repeated only with [`attempts`](Self::attempts).
     pub fn retry(self, retry: bool) -> Self {
-        Self { retry, ..self }
+        Self { retries: if retry { u32::MAX } else { 0 }, ..self }
     }
 
-    /// Sets the total number of attempts for a run that fails, times out or is interrupted. The default and minimum is 1.
+    /// Sets the total number of attempts for a run that fails or times out. The default and minimum is 1.
     ///
-    /// The count survives moves and crashes, and each attempt has its own record in the history. With [`retry`](Self::retry), an
-    /// interrupted attempt is repeated at once and is not counted. A run that [`Overlap::Kill`] has stopped is not repeated.
+    /// The count survives moves and crashes, and each attempt has its own record in the history. An interrupted attempt counts only if
+    /// [`retry`](Self::retry) does not repeat it. A run that [`Overlap::Kill`] has stopped is not repeated.
     ///
     /// A run that waits for its next attempt delays neither other runs nor a move. If more than 20 runs wait, the one that has waited
     /// longest gets no further attempt.

@@ -73,6 +73,16 @@ pub(crate) struct Pending {
     /// The number of attempts that have been used up.
     #[serde(default)]
     pub(crate) failures: u32,
+    /// How often the run has been repeated at once after an interruption.
+    #[serde(default)]
+    pub(crate) retries: u32,
+}
+
+impl Pending {
+    /// Creates a run that has had no attempt.
+    pub(crate) const fn new(run: RunRecord, origin: Origin) -> Self {
+        Self { run, origin, failures: 0, retries: 0 }
+    }
 }
 
 /// A run that returns to the queue after a delay.

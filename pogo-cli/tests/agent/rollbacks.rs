@@ -295,6 +295,8 @@ fn every_command_that_interrupts_a_scheduled_run_says_so() {
     let scheduled = |version| {
         let mut spec = program("s", &format!(": {version}; sleep 600"));
         spec["args"]["schedule"] = json!("0 0 29 2 */7");
+        // Each command must find the schedule idle.
+        spec["args"]["retry"] = json!(false);
         spec
     };
     cluster.expect(0, &scheduled(1), &NOW);

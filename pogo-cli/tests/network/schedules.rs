@@ -27,7 +27,7 @@ fn no_scheduled_run_is_duplicated_when_agents_are_killed() {
     let log = dir.path().join("rounds");
     let env = json!({"LOG": log});
     let args = json!({"program": "/bin/sh", "args": ["-c", "echo $POGO_DUE >> $LOG"], "env": env,
-        "schedule": "* * * * * *"});
+        "schedule": "* * * * * *", "retry": false});
     let spec = json!([{"id": "due", "kind": "command", "args": args}]);
     cluster.ask(0, move |it| it.ask("POST", "/v1/children", &spec)).expect("start request failed");
     let rounds = || fs::read_to_string(&log).unwrap_or_default();
@@ -63,7 +63,7 @@ fn no_scheduled_run_is_duplicated_when_agents_are_killed() {
         counts.len(),
         missing.len()
     );
-    // An interrupted run is not retried, because its progress is unknown.
+    // With `retry: false`, an interrupted run is not repeated.
     assert!(missing.len() <= kills, "{missing:?}");
     assert!(
         missing.windows(2).all(|pair| pair[1] > pair[0] + 1),

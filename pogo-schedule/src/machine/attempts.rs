@@ -7,7 +7,7 @@ use crate::{
     RunRecord, Schedule,
     record::{from_millis, to_millis},
     schedule::LONGEST_DELAY,
-    state::{Origin, Pending, Repeat},
+    state::{Pending, Repeat},
 };
 
 /// Limits the size of the checkpoint if a frequent job keeps failing.
@@ -19,16 +19,17 @@ impl Machine<'_> {
         self.progress.active.as_ref().map_or(1, |it| it.failures.saturating_add(1))
     }
 
-    /// Plans another attempt of `run`, unless its `failures` have used up all of them.
-    pub(super) fn plan_repeat(&mut self, run: RunRecord, failures: u32) {
+    /// Counts a failed attempt of `pending`, and plans another one if any is left.
+    pub(super) fn plan_repeat(&mut self, pending: Pending) {
+        let failures = pending.failures.saturating_add(1);
         let attempts = self.schedule.attempts;
         if failures >= attempts {
             return;
         }
 
         let reason = Some(format!("attempt {failures} of {attempts} did not succeed"));
-        let run = RunRecord { delayed: reason.clone(), reason, ..run };
-        let pending = Pending { run, origin: Origin::Retry, failures };
+        let run = RunRecord { delayed: reason.clone(), reason, ..pending.run };
+        let pending = Pending { run, failures, ..pending };
         let at = to_millis(self.now.wall + delay(self.schedule, failures));
 
         if self.progress.repeats.len() >= MAX_REPEATS {

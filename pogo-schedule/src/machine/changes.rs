@@ -1,6 +1,7 @@
 //! Continues from the state of another expression, as after a deploy or a rollback.
 //!
 //! A past due time is owed only if both expressions name it. The cursor never moves back, so no due time is repeated.
+//! A run that has already begun is still repeated after an interruption, because its work may be half done.
 
 use std::time::SystemTime;
 
@@ -24,13 +25,13 @@ impl Machine<'_> {
         let cursor = from_millis(self.progress.cursor);
         let Some(former) = parse_identity(identity) else {
             // A new job has no stored expression either.
-            self.skip_pending(|it| it.run.trigger.is_none(), CHANGED);
+            self.skip_pending(is_scheduled, CHANGED);
             self.set_cursor(cursor.max(self.now.wall));
             return;
         };
 
         let cron = &self.schedule.cron;
-        let is_dropped = |it: &Pending| it.run.trigger.is_none() && !cron.names(it.run.due);
+        let is_dropped = |pending: &Pending| is_scheduled(pending) && !cron.names(pending.run.due);
         self.skip_pending(is_dropped, CHANGED);
 
         // A due time whose jitter has not passed stays ahead of the cursor, so that it does not start early.

@@ -293,7 +293,9 @@ impl<'a> Machine<'a> {
 
     /// Records the outcome of the active run, if there is one.
     pub(crate) fn finish(&mut self, end: End, output: Vec<String>) {
-        let Some(Pending { mut run, failures, .. }) = self.progress.active.take() else { return };
+        let Some(Pending { mut run, failures, retries, .. }) = self.progress.active.take() else {
+            return;
+        };
         let execution = self.execution.take();
         let cause = execution.and_then(|it| it.stop).map(|(cause, _)| cause);
         (run.outcome, run.reason) = match (end, cause) {
@@ -310,10 +312,11 @@ impl<'a> Machine<'a> {
         let is_cut_off = run.outcome == Outcome::Interrupted && cause != Some(StopCause::Overlap);
 
         let again = RunRecord { trigger: run.trigger.clone(), ..RunRecord::new(run.due) };
-        if is_cut_off && self.schedule.retry {
-            self.progress.queue.push_front(Pending { run: again, origin: Origin::Retry, failures });
+        let again = Pending { run: again, origin: Origin::Retry, failures, retries };
+        if is_cut_off && retries < self.schedule.retries {
+            self.progress.queue.push_front(Pending { retries: retries + 1, ..again });
         } else if is_cut_off || matches!(run.outcome, Outcome::Failed | Outcome::TimedOut) {
-            self.plan_repeat(again, failures.saturating_add(1));
+            self.plan_repeat(again);
         }
 
         self.last = Some(LastRun::new(&run, is_cut_off));

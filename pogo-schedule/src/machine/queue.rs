@@ -51,8 +51,12 @@ impl Machine<'_> {
     ///
     /// A run is queued when it is due. However, the clock can then be set back, or a successor's clock can be behind.
     pub(super) fn time_until(&self, pending: &Pending) -> Option<Duration> {
-        let time = pending.run.due.duration_since(self.now.wall).ok();
-        time.filter(|time| is_scheduled(pending) && !time.is_zero())
+        let time = pending.run.due.duration_since(self.now.wall).ok()?;
+
+        // An interrupted run may never have begun, so its repetition must not be early either. It waits only for the
+        // usual difference between clocks, because it would otherwise block the queue.
+        let waits = is_scheduled(pending) || (pending.run.trigger.is_none() && time <= LATE);
+        (waits && !time.is_zero()).then_some(time)
     }
 
     /// Returns whether the first run of the queue may start.
@@ -172,7 +176,7 @@ impl Machine<'_> {
         if !self.is_waiting() {
             self.progress.ready_since = to_millis(self.now.wall);
         }
-        self.progress.queue.push_back(Pending { run, origin, failures: 0 });
+        self.progress.queue.push_back(Pending::new(run, origin));
         if self.schedule.overlap == Overlap::Kill {
             self.stop_run(StopCause::Overlap, "stopped because the next run was due");
         }

@@ -103,9 +103,9 @@ fn missed_runs_are_caught_up_once_or_skipped() {
 }
 
 #[test]
-fn successor_reports_an_interrupted_run_and_repeats_it_only_with_retry() {
-    for (retry, repeated) in [(false, vec![]), (true, vec![60])] {
-        let schedule = every(60).retry(retry).missed(Missed::Skip);
+fn successor_reports_an_interrupted_run_and_repeats_it_unless_retry_is_off() {
+    for (schedule, repeated) in [(every(60).retry(false), vec![]), (every(60), vec![60])] {
+        let schedule = schedule.missed(Missed::Skip);
         let mut crashed = new(&schedule);
         crashed.start_at(60);
         let mut machine = resume(&schedule, &crashed.state(), 90);
@@ -159,6 +159,17 @@ fn changed_schedule_keeps_a_waiting_run_only_if_it_names_its_due_time() {
 }
 
 #[test]
+fn changed_schedule_repeats_the_run_that_its_deploy_has_interrupted() {
+    let old = every(60);
+    let mut machine = new(&old);
+    machine.start_at(60);
+    machine.stop("drained");
+    machine.end_at(61, End::Stopped);
+
+    assert_eq!(resume(&every(50), &machine.state(), 62).run_all_at(62), [60]);
+}
+
+#[test]
 fn changed_schedule_repeats_nothing_on_a_member_whose_clock_is_behind() {
     let old = every(60);
     let changed = every(30);
@@ -185,7 +196,7 @@ fn changed_schedule_starts_an_owed_run_after_its_jitter() {
 #[test]
 fn stored_expression_that_cannot_be_parsed_owes_nothing_and_keeps_its_history() {
     let old = every(60);
-    let changed = every(30).retry(true);
+    let changed = every(30).retry(false);
     let mut machine = new(&old);
     machine.start_at(60);
     let mut state = machine.state();
@@ -312,8 +323,9 @@ fn queued_run_waits_for_a_clock_that_is_behind() {
 
     machine.prepare_at(60);
     machine.checkpoint_stored();
+    let after_a_crash = resume(&schedule, &machine.state(), 57);
 
-    for mut machine in [machine, successor] {
+    for mut machine in [machine, successor, after_a_crash] {
         assert_eq!(machine.start_at(57), None);
         assert!(!machine.is_waiting());
         assert_eq!(machine.timeout(), Duration::from_secs(3));
@@ -328,7 +340,7 @@ fn trigger_follows_the_overlap_policy_and_is_handled_once() {
         (Overlap::Wait, vec![6], None),
         (Overlap::Kill, vec![6], Some(GRACE)),
     ] {
-        let schedule = every(60).overlap(overlap);
+        let schedule = every(60).overlap(overlap).retry(false);
         let mut machine = new(&schedule);
         machine.trigger(&[1]);
         assert_eq!(machine.start_at(0), Some(0));
@@ -357,7 +369,7 @@ fn trigger_with_overlap_kill_replaces_a_run_that_is_being_checkpointed() {
 
 #[test]
 fn trigger_that_is_still_raised_after_a_crash_or_move_has_one_outcome() {
-    let schedule = every(60);
+    let schedule = every(60).retry(false);
     let mut machine = new(&schedule);
     let unseen = machine.state();
     machine.trigger(&[1]);
@@ -406,7 +418,7 @@ fn state_of_0_1_0_is_continued() {
         json!({"schedule": "* * * * * Some(\"UTC\")", "until": due, "begun": due,
             "last": {"due": last, "began": last, "took_ms": 0, "outcome": outcome}})
     };
-    let schedule = Schedule::lenient("* * * * *", Some("UTC")).unwrap();
+    let schedule = Schedule::lenient("* * * * *", Some("UTC")).unwrap().retry(false);
     let mut machine = resume(&schedule, &old(120, 60, "ok"), 181);
     machine.start_at(181);
     assert_eq!(machine.outcomes(), [(60, Succeeded, 1), (120, Interrupted, 1), (180, Running, 1)]);
@@ -433,6 +445,7 @@ fn failing_attempts(schedule: &Schedule, seconds: u64) -> Vec<(u64, u64, u32)> {
 fn failed_run_gets_its_attempts_with_growing_delays_across_moves() {
     let expected = [(100, 100, 1), (110, 100, 2), (130, 100, 3), (200, 200, 1)];
     assert_eq!(failing_attempts(&every(100).attempts(3), 205), expected);
+    assert_eq!(failing_attempts(&every(100), 199), [(100, 100, 1)]);
     assert_eq!(failing_attempts(&every(100).retry(true), 199), [(100, 100, 1)]);
 }
 
@@ -444,12 +457,16 @@ fn waiting_attempts_are_bounded_and_delay_no_due_time() {
 }
 
 #[test]
-fn crash_uses_up_an_attempt_unless_retry_is_set() {
-    for (retry, expected) in [(false, vec![1, 2]), (true, vec![1; 4])] {
-        let schedule = every(1_000).attempts(2).retry(retry);
+fn crash_uses_up_an_attempt_only_if_no_retry_is_left() {
+    for (schedule, expected) in [
+        (every(1_000), vec![1; 4]),
+        (every(1_000).attempts(2), vec![1, 1, 1, 1, 2]),
+        (every(1_000).attempts(2).retry(false), vec![1, 2]),
+        (every(1_000).attempts(2).retry(true), vec![1; 8]),
+    ] {
         let mut state = new(&schedule).state();
         let mut attempts = Vec::new();
-        for now in [1_000, 1_100, 1_200, 1_300] {
+        for now in (1_000..1_800).step_by(100) {
             let mut machine = resume(&schedule, &state, now);
             attempts.extend(machine.start_at(now + 50).map(|_| machine.attempt()));
             state = machine.state();

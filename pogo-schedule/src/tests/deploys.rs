@@ -47,6 +47,7 @@ impl Settings {
     fn random(random: &mut Rng) -> Self {
         let schedule = Schedule::new(pick(random, &EXPRESSIONS))
             .unwrap()
+            .retry(false)
             .jitter(pick(random, &[0, 0, 3, 25]) * SECOND)
             .missed(pick(random, &[Missed::RunOnce, Missed::Skip]))
             .overlap(pick(random, &[Overlap::Skip, Overlap::Wait, Overlap::Kill]));

@@ -45,6 +45,8 @@ impl Child for Job {
             "misleading" => Schedule::lenient("*/90 * * * *", None)?,
             _ => Schedule::new("@daily")?,
         };
+        // An interruption is then the final outcome of a run.
+        let schedule = schedule.retry(false);
         schedule.clock(|| from_millis(1_000_000)).run(&cx, |run| work(&args, run)).await
     }
 }

@@ -52,6 +52,7 @@ impl Child for Job {
         let schedule = Schedule::new("@every 10s")?
             .missed([Missed::RunOnce, Missed::Skip][index % 2])
             .overlap([Overlap::Skip, Overlap::Wait, Overlap::Kill][index % 3])
+            .retry(false)
             .time_limit(13 * SECOND)
             .clock(move || from_millis(START_MS) + start.elapsed())
             .observe(move |run| {

@@ -31,10 +31,13 @@ pub(super) fn parse(settings: &Settings) -> Result<Option<Schedule>, String> {
     if limit == Some(Duration::ZERO) {
         return Err("`time_limit` must be greater than zero: omit it for no limit".to_owned());
     }
-    let schedule = schedule
+
+    let mut schedule = schedule
         .missed(settings.missed.unwrap_or_default())
-        .overlap(settings.overlap.unwrap_or_default())
-        .retry(settings.retry.unwrap_or_default());
+        .overlap(settings.overlap.unwrap_or_default());
+    if let Some(retry) = settings.retry {
+        schedule = schedule.retry(retry);
+    }
     Ok(Some(schedule.time_limit(limit)))
 }
 

@@ -106,7 +106,7 @@ impl Service {
 
         let mut builder = Supervisor::builder(SCOPE)
             .singleton(SINGLETON, move |cx| ledger.clone().append(cx))
-            .cron(JOB, schedule.attempts(self.plan.attempts), move |run| {
+            .cron(JOB, schedule.retry(false).attempts(self.plan.attempts), move |run| {
                 digest.clone().send_digest(run)
             })
             .tasks_from(
@@ -173,8 +173,8 @@ impl App {
         }
     }
 
-    /// "`cron` calls a function once for each due time, on one member of the cluster." The first attempt "is never early, by the wall
-    /// clock of the job's member".
+    /// "`cron` calls a function once for each due time, on one member of the cluster." With `retry(false)`, no first attempt is
+    /// repeated. It "is never early, by the wall clock of the job's member".
     async fn send_digest(self, run: Run) {
         let running = self.start(JOB, run.token());
         let due = run.due();
