@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
@@ -43,6 +43,8 @@ struct Driver<'a> {
     warning: Option<String>,
     published: Option<(Status, Option<String>)>,
     stop: Option<StopReason>,
+    /// Resolves when the member begins to shut down.
+    shutdown: Option<BoxFuture<'a, ()>>,
     signals: Option<watch::Receiver<Vec<Signal>>>,
     /// Delays planned moves from before a run is prepared until its outcome is stored.
     guard: Option<BusyGuard>,
@@ -55,6 +57,7 @@ struct Driver<'a> {
 enum Wake {
     Ended(End),
     Stop(StopReason),
+    Shutdown,
     Stored,
     Guard(BusyGuard),
     Triggers(Vec<u64>),
@@ -88,6 +91,10 @@ where
         warning,
         published: None,
         stop: None,
+        shutdown: cx
+            .supervisor()
+            .ok()
+            .map(|member| internal::shutdown_token(&member).cancelled_owned().boxed()),
         signals: None,
         guard: None,
         guard_request: None,
@@ -131,7 +138,7 @@ impl Driver<'_> {
             // Each run takes a new guard, so that the child can move between consecutive runs.
             self.guard = None;
         }
-        if self.machine.is_waiting() && self.guard.is_none() && self.guard_request.is_none() {
+        if self.machine.wants_to_start() && self.guard.is_none() && self.guard_request.is_none() {
             self.guard_request = Some(Box::pin(self.cx.busy()));
         }
     }
@@ -142,6 +149,7 @@ impl Driver<'_> {
             biased;
             end = complete(&mut self.job) => Wake::Ended(end),
             reason = self.cx.stopping(), if self.stop.is_none() => Wake::Stop(reason),
+            () = complete(&mut self.shutdown) => Wake::Shutdown,
             () = complete(&mut self.checkpoint) => Wake::Stored,
             guard = complete(&mut self.guard_request) => guard.map_or_else(Wake::Stop, Wake::Guard),
             Some(raised) = triggers(self.cx, self.signals.as_mut()) => Wake::Triggers(raised),
@@ -156,6 +164,7 @@ impl Driver<'_> {
                 self.machine.stop(describe(&reason));
                 self.stop = Some(reason);
             }
+            Wake::Shutdown => self.machine.defer_runs(),
             Wake::Stored => self.machine.checkpoint_stored(),
             Wake::Guard(guard) => {
                 self.guard = Some(guard);

@@ -6,6 +6,7 @@
 mod attempts;
 mod changes;
 mod queue;
+mod shutdown;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -77,6 +78,8 @@ pub(crate) struct Machine<'a> {
     next_due: Option<SystemTime>,
     execution: Option<Execution>,
     is_stopping: bool,
+    /// Whether due runs wait for the successor, because the member shuts down.
+    is_deferring: bool,
     /// Whether the state has changed since the last checkpoint was taken.
     is_dirty: bool,
     /// Since when a checkpoint has been waiting for the store.
@@ -108,6 +111,7 @@ impl<'a> Machine<'a> {
             next_due: None,
             execution: None,
             is_stopping: false,
+            is_deferring: false,
             is_dirty: true,
             storing_since: None,
             obstacle: None,
@@ -146,6 +150,7 @@ impl<'a> Machine<'a> {
         }
         self.update_queue();
         self.queue_repeat();
+        self.end_deferral_if_late();
     }
 
     /// Returns the latest due time whose jitter has passed.
@@ -211,7 +216,7 @@ impl<'a> Machine<'a> {
 
     /// Marks the next queued run as active.
     pub(crate) fn prepare(&mut self, member: &MemberName) {
-        if self.is_stopping || self.is_active() || !self.has_due_run() {
+        if self.is_stopping || self.is_active() || !self.wants_to_start() {
             return;
         }
         let Some(mut next) = self.progress.queue.pop_front() else { return };

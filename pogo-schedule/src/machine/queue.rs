@@ -11,7 +11,7 @@ use crate::{
 
 /// A run that could not start for longer than this is missed. It covers a normal failover, and the
 /// usual difference between the clocks of members.
-const LATE: Duration = Duration::from_secs(10);
+pub(super) const LATE: Duration = Duration::from_secs(10);
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// The maximum number of waiting runs. Only a store that is slower than the schedule reaches it.
 const MAX_QUEUED: usize = 20;

@@ -127,6 +127,35 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
 }
 
 #[test]
+fn member_that_shuts_down_leaves_a_due_run_to_its_successor() {
+    for (missed, stop) in [(Missed::RunOnce, 120), (Missed::Skip, 66)] {
+        let schedule = every(60).missed(missed);
+        let mut machine = new(&schedule);
+        machine.prepare_at(60);
+        machine.defer_runs();
+        assert_eq!((60..=stop).find_map(|now| machine.start_at(now)), None);
+
+        machine.stop("drained");
+        assert_eq!(resume(&schedule, &machine.state(), stop).start_at(stop), Some(60));
+    }
+}
+
+#[test]
+fn slow_shutdown_makes_the_schedule_miss_no_run() {
+    for missed in [Missed::RunOnce, Missed::Skip] {
+        for interval in [1, 30] {
+            let schedule = every(interval).missed(missed);
+            let mut machine = new(&schedule);
+            machine.defer_runs();
+
+            let started: Vec<_> = (0..=90).flat_map(|now| machine.run_all_at(now)).collect();
+            let expected: Vec<_> = (1..=90 / interval).map(|number| number * interval).collect();
+            assert_eq!(started, expected, "{missed:?}");
+        }
+    }
+}
+
+#[test]
 fn changed_schedule_owes_only_the_due_times_that_both_expressions_name() {
     let state = new(&every(4)).state();
     assert_eq!(resume(&every(6), &state, 19).run_all_at(19), [12]);

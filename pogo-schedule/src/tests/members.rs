@@ -12,10 +12,11 @@ use std::{
 
 use pogo_core::{
     id::ChildId,
-    node::{ChildInfo, Ending, Status},
-    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor},
+    node::{ChildInfo, Ending, Signal, Status},
+    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
     spec::{ChildSpec, Restart, Shutdown},
 };
+use pogo_test_support::wait::retry;
 use tokio::{
     sync::{mpsc::unbounded_channel, oneshot},
     time::timeout,
@@ -28,6 +29,7 @@ use crate::{
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(10);
 
 type Member = Supervisor<MemoryOnly>;
 
@@ -107,6 +109,28 @@ async fn failure_of_a_triggered_run_stays_visible_across_a_move() {
         .await;
     let next = trigger(&client, &id).await.unwrap().wait().await.unwrap();
     assert_eq!(history(&client, &id).await.unwrap().runs, [next, run]);
+}
+
+#[tokio::test]
+async fn run_that_is_requested_during_a_shutdown_starts_on_the_next_member() {
+    let first = join("shutdown", "first", 1).await;
+    let client = join("shutdown", "client", 0).await;
+    internal::begin_shutdown(&first);
+    let id = start(&client, "works", Restart::Permanent).await;
+    wait_until(&client, &id, |child| child.app_status.is_some()).await;
+
+    // The clock of the job stands still, so only the stored queue shows that the trigger has arrived.
+    let _raised = internal::raise(&client, Signal { child: id.clone(), number: 1 });
+    let outcome = async || history(&client, &id).await.unwrap().runs.first().map(|run| run.outcome);
+    let stored = retry(POLL, WITHIN, async || outcome().await.ok_or("no run")).await;
+    assert_eq!(stored.unwrap(), Outcome::Delayed);
+
+    first.leave().await;
+    let _second = join("shutdown", "second", 1).await;
+    let has_succeeded =
+        async || outcome().await.filter(|found| *found == Outcome::Succeeded).ok_or("no success");
+    retry(POLL, WITHIN, has_succeeded).await.unwrap();
+    assert_eq!(history(&client, &id).await.unwrap().runs[0].member, "second".parse().ok());
 }
 
 #[tokio::test]

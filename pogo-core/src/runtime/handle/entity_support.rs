@@ -9,6 +9,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use tokio_util::sync::CancellationToken;
+
 use super::{start_state::StartState, supervisor::Supervisor};
 use crate::{
     LOG,
@@ -30,6 +32,8 @@ use crate::{
 pub(in crate::runtime) struct SharedFacts {
     joined: OnceLock<(BootId, Capabilities)>,
     pub(in crate::runtime) start: StartState,
+    /// Cancelled once the application has begun to shut down, which can be long before the member drains.
+    pub(super) shutdown: CancellationToken,
     has_logged_forks: OnceLock<()>,
     /// The number of holds that this member has requested (R41).
     pub(in crate::runtime) holds: AtomicU64,

@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use tokio_util::sync::CancellationToken;
+
 use super::{members::request_drain, stop_signal::stop_signal, supervisor::Supervisor};
 use crate::{
     node::DrainReport,
@@ -51,6 +53,8 @@ impl<B> Supervisor<B> {
 
     /// Returns a future that resolves on SIGTERM or Ctrl-C, or when the supervisor has [`stopped`](Self::stopped), for
     /// example after an operator's drain. Finish the application's own work next, and then [`leave`](Self::leave).
+    ///
+    /// Once the future has resolved, scheduled jobs leave new runs to the member that takes them over.
     ///
     /// On Windows, Ctrl-Break, closing the console and a system shutdown take the place of SIGTERM.
     ///
@@ -98,6 +102,7 @@ impl<B> Supervisor<B> {
                 () = earlier_signal => {}
                 () = stopped => {}
             }
+            facts.shutdown.cancel();
 
             facts.start.refusal().map_or(Ok(()), |error| Err(io::Error::other(error)))
         }
@@ -148,6 +153,16 @@ impl<B> Supervisor<B> {
     }
 }
 
+/// Records that `member` is about to leave, as [`Supervisor::shutdown_requested`] does after a signal.
+pub fn begin_shutdown<B>(member: &Supervisor<B>) {
+    member.inner.facts.shutdown.cancel();
+}
+
+/// Returns a token that is cancelled once `member` is about to leave.
+pub fn shutdown_token<B>(member: &Supervisor<B>) -> CancellationToken {
+    member.inner.facts.shutdown.child_token()
+}
+
 /// A departure from the cluster that has not begun yet. Await it to [leave](Supervisor::leave).
 #[derive(Debug)]
 #[must_use = "the member does not leave until this is awaited"]
@@ -171,6 +186,7 @@ impl IntoFuture for Leaving {
     fn into_future(self) -> Self::IntoFuture {
         let Self { member, within } = self;
         Box::pin(async move {
+            begin_shutdown(&member);
             if member.inner.router.pending_join().is_some() {
                 member.shutdown().await;
                 return None;

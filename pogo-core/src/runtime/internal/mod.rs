@@ -67,6 +67,7 @@ pub use super::{
             boot, detached, entity_activity, extension, failover_time, meter_entity, now, sleep,
         },
         events::filter_events,
+        leaving::{begin_shutdown, shutdown_token},
         lookup::{is_entity, lookup_child, why_not_in_view},
         members::request_drain,
         signals::{raise, signals},
