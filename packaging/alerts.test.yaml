@@ -234,6 +234,9 @@ tests:
         values: 0 0 1x70
       - series: 'pogo_schedule_runs_total{job="pogo", instance="b", outcome="interrupted"}'
         values: 0 0 1x70
+      # A new member has counted the run of its predecessor before its first scrape.
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="c", outcome="interrupted"}'
+        values: _ _ 1x70
     promql_expr_test:
       - {expr: *firing, eval_time: 1m, exp_samples: []}
       - expr: *firing
@@ -241,6 +244,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="PogoScheduleFailed", instance="a"}', value: 1}
           - {labels: '{alertname="PogoScheduleFailed", instance="b"}', value: 1}
+          - {labels: '{alertname="PogoScheduleFailed", instance="c"}', value: 1}
       - {expr: *firing, eval_time: 63m, exp_samples: []}
 
   - name: scheduled runs are missed, also before the first scrape of a new member

@@ -127,11 +127,19 @@ groups:
 
       - alert: PogoScheduleFailed
         # `failed` includes the runs that timed out.
-        expr: sum by (job, instance) (increase(pogo_schedule_runs_total{outcome=~"failed|interrupted"}[1h])) > 0
+        # In a deploy, a new member can count the run of its predecessor before its first scrape, so its series does not increase.
+        expr: >-
+          sum by (job, instance) (
+            increase(pogo_schedule_runs_total{outcome=~"failed|interrupted"}[1h]) > 0
+            or pogo_schedule_runs_total{outcome=~"failed|interrupted"}
+            unless last_over_time(pogo_schedule_runs_total{outcome=~"failed|interrupted"}[5m] offset 55m)
+          ) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Scheduled runs on {{ $labels.instance }} failed or were interrupted within the last hour"
-          description: "The member's log names the job. `pogo history ID` shows its runs and the output of the last failure."
+          summary: "{{ $labels.instance }} counted scheduled runs that failed or were interrupted, within the last hour"
+          description: >-
+            The log of this member, or of one that has left, names the job. `pogo history ID` shows its runs, their repetitions
+            and the output of the last failure.
 
       - alert: PogoScheduleMissed
         # After an outage, a new member counts the missed runs before its first scrape, so its series does not increase.

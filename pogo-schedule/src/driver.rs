@@ -43,7 +43,7 @@ struct Driver<'a> {
     warning: Option<String>,
     published: Option<(Status, Option<String>)>,
     stop: Option<StopReason>,
-    /// Resolves when the member begins to shut down.
+    /// Resolves when the member begins to shut down, and is then removed.
     shutdown: Option<BoxFuture<'a, ()>>,
     signals: Option<watch::Receiver<Vec<Signal>>>,
     /// Delays planned moves from before a run is prepared until its outcome is stored.
@@ -194,10 +194,15 @@ impl Driver<'_> {
 
     /// Logs and counts the changes of runs, and publishes the status and health if they have changed.
     fn report(&mut self) {
+        self.count_ended_runs();
         for run in self.machine.events.drain(..) {
             log(self.cx, &run);
             if let Ok(member) = self.cx.supervisor() {
-                metrics::record(schedule_meter(&member), &run, self.schedule.planned_start(&run));
+                metrics::record_change(
+                    schedule_meter(&member),
+                    &run,
+                    self.schedule.planned_start(&run),
+                );
             }
             (self.schedule.observer)(&run);
         }
@@ -213,6 +218,27 @@ impl Driver<'_> {
         match problem {
             Some(problem) => self.cx.set_unhealthy(problem.as_str()),
             None => self.cx.set_healthy(),
+        }
+    }
+
+    /// Adds the ended runs to the metrics. A member that leaves may not be scraped again, so it passes them to the successor.
+    fn count_ended_runs(&mut self) {
+        let Ok(member) = self.cx.supervisor() else { return };
+        let is_leaving = self.shutdown.is_none()
+            || matches!(
+                self.stop,
+                Some(
+                    StopReason::Moving { .. }
+                        | StopReason::Draining
+                        | StopReason::SupervisorStopped
+                )
+            );
+        if is_leaving {
+            return;
+        }
+
+        for (outcome, runs) in self.machine.take_uncounted() {
+            metrics::record_ends(schedule_meter(&member), outcome, runs);
         }
     }
 

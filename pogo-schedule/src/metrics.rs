@@ -6,27 +6,29 @@ use pogo_core::runtime::internal::{OutcomeLabel, ScheduleMeter};
 
 use crate::{Outcome, RunRecord, machine::is_missed};
 
-/// Records a change of `run`, which was scheduled to start at `planned_start`.
-pub(crate) fn record(meter: &ScheduleMeter, run: &RunRecord, planned_start: SystemTime) {
-    if let (Outcome::Running, Some(began)) = (run.outcome, run.began) {
-        meter.record_start(began.duration_since(planned_start).unwrap_or_default());
-    }
-
-    for label in labels(run) {
-        meter.count(*label, run.count);
+/// Records that `run`, which was scheduled for `planned_start`, has started, is delayed or was skipped.
+pub(crate) fn record_change(meter: &ScheduleMeter, run: &RunRecord, planned_start: SystemTime) {
+    match (run.outcome, run.began) {
+        (Outcome::Running, Some(began)) => {
+            meter.record_start(began.duration_since(planned_start).unwrap_or_default());
+        }
+        (Outcome::Delayed, _) => meter.count(OutcomeLabel::Delayed, run.count),
+        (Outcome::Skipped, _) if is_missed(run) => meter.count(OutcomeLabel::Missed, run.count),
+        (Outcome::Skipped, _) => meter.count(OutcomeLabel::Skipped, run.count),
+        _ => {}
     }
 }
 
-/// Returns the series that count `run`. `failed` includes the runs that timed out.
-fn labels(run: &RunRecord) -> &'static [OutcomeLabel] {
-    match run.outcome {
-        Outcome::Running => &[],
-        Outcome::Delayed => &[OutcomeLabel::Delayed],
+/// Records that `runs` runs have ended with `outcome`. `failed` includes the runs that timed out.
+pub(crate) fn record_ends(meter: &ScheduleMeter, outcome: Outcome, runs: u64) {
+    let labels: &[OutcomeLabel] = match outcome {
         Outcome::Succeeded => &[OutcomeLabel::Ok],
         Outcome::Failed => &[OutcomeLabel::Failed],
         Outcome::TimedOut => &[OutcomeLabel::Failed, OutcomeLabel::TimedOut],
         Outcome::Interrupted => &[OutcomeLabel::Interrupted],
-        Outcome::Skipped if is_missed(run) => &[OutcomeLabel::Missed],
-        Outcome::Skipped => &[OutcomeLabel::Skipped],
+        Outcome::Delayed | Outcome::Running | Outcome::Skipped => &[],
+    };
+    for label in labels {
+        meter.count(*label, runs);
     }
 }

@@ -1,6 +1,6 @@
 //! The checkpoint of a schedule.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,9 @@ pub(crate) struct Progress {
     /// The numbers of the triggers that were handled recently, newest first.
     pub(crate) triggers: VecDeque<u64>,
     pub(crate) history: History,
+    /// The outcomes of runs that have ended, and that no member's metrics include yet.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) uncounted: BTreeMap<Outcome, u64>,
 }
 
 /// A run that has no final outcome.

@@ -11,7 +11,10 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
 use pogo_core::{id::MemberName, spec::Shutdown};
 
@@ -329,7 +332,14 @@ impl<'a> Machine<'a> {
             self.progress.ready_since = to_millis(self.now.wall);
         }
         self.obstacle = None;
+        *self.progress.uncounted.entry(run.outcome).or_default() += 1;
         self.record(run, output);
+    }
+
+    /// Returns the outcomes that this member must add to its metrics. Any that it does not take pass to the successor.
+    pub(crate) fn take_uncounted(&mut self) -> BTreeMap<Outcome, u64> {
+        self.is_dirty |= !self.progress.uncounted.is_empty();
+        std::mem::take(&mut self.progress.uncounted)
     }
 
     fn record(&mut self, run: RunRecord, output: Vec<String>) {

@@ -14,9 +14,10 @@ use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Ending, Signal, Status},
     runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
-    spec::{ChildSpec, Restart, Shutdown},
+    spec::{AppStatus, ChildSpec, Restart, Shutdown},
 };
 use pogo_test_support::wait::retry;
+use serde_json::Value;
 use tokio::{
     sync::{mpsc::unbounded_channel, oneshot},
     time::timeout,
@@ -131,6 +132,31 @@ async fn run_that_is_requested_during_a_shutdown_starts_on_the_next_member() {
         async || outcome().await.filter(|found| *found == Outcome::Succeeded).ok_or("no success");
     retry(POLL, WITHIN, has_succeeded).await.unwrap();
     assert_eq!(history(&client, &id).await.unwrap().runs[0].member, "second".parse().ok());
+}
+
+#[tokio::test]
+async fn run_that_a_drain_interrupts_is_counted_by_the_member_that_stays() {
+    let first = join("count", "first", 1).await;
+    let spec = ChildSpec::new::<Job>("long", &"cleans up".to_owned()).unwrap();
+    let id = spec.id.clone();
+    first.start_child(spec.shutdown(Shutdown::Grace(WITHIN))).await.unwrap();
+    trigger(&first, &id).await.unwrap();
+    let is_running =
+        |status: AppStatus| status.decode::<Value>().unwrap().get("running_since").is_some();
+    wait_until(&first, &id, |child| child.app_status.is_some_and(is_running)).await;
+
+    let second = join("count", "second", 1).await;
+    first.leave().within(POLL).await;
+
+    let is_counted = async || {
+        let page = second.metrics().await.unwrap().to_string();
+        if page.contains("pogo_schedule_runs_total{outcome=\"interrupted\"} 1\n") {
+            Ok(())
+        } else {
+            Err(page)
+        }
+    };
+    retry(POLL, WITHIN, is_counted).await.unwrap();
 }
 
 #[tokio::test]
