@@ -17,7 +17,7 @@ async fn consume(feed: String, cx: ChildContext) {
 #[tokio::main]
 async fn main() -> Exit {
     tracing_subscriber::fmt().init();
-    let url = std::env::args().nth(1).unwrap_or_else(|| "memory://shop".into());
+    let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://shop")?;
     let every = std::time::Duration::from_secs(2);
     let builder = Supervisor::builder("shop").tasks_from("feed", every, load_feeds, consume);
     builder.backend(url).start().await?.run_until_shutdown().await?;

@@ -17,7 +17,7 @@ use self::report::Report;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
-    let url = std::env::args().nth(1).unwrap_or_else(|| "memory://jobs".into());
+    let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://jobs")?;
 
     let (outbox, mut sent) = tokio::sync::mpsc::unbounded_channel();
     let member = Supervisor::builder("jobs")

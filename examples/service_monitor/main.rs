@@ -4,7 +4,7 @@
 //! Pass one backend URL for all of them, or one each:
 //!
 //! ```console
-//! $ cargo run -p pogo-examples --example service_monitor
+//! $ cargo run -p pogo-examples --example service_monitor -- memory://example
 //! $ cargo run -p pogo-examples --features etcd --example service_monitor -- etcd://127.0.0.1:2379/example
 //! $ cargo run -p pogo-examples --example service_monitor -- 'gossip://127.0.0.1:7001?seeds=127.0.0.1:7001&accept_loss=yes' \
 //!       'gossip://127.0.0.1:7002?seeds=127.0.0.1:7001&accept_loss=yes' 'gossip://127.0.0.1:7003?seeds=127.0.0.1:7001&accept_loss=yes'
@@ -45,8 +45,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let service = TcpListener::bind("127.0.0.1:0").await?;
     let port = service.local_addr()?.port();
 
-    let given: Vec<String> = std::env::args().skip(1).collect();
-    let urls = if given.is_empty() { vec!["memory://example".to_owned()] } else { given };
+    let urls: Vec<String> = std::env::args().skip(1).collect();
+    if urls.is_empty() {
+        return Err("give a backend URL, such as memory://example".into());
+    }
 
     let mut members = Vec::new();
     for (name, url) in MEMBERS.iter().zip(urls.iter().cycle()) {

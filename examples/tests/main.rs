@@ -28,8 +28,14 @@ fn program(example: &str) -> PathBuf {
 }
 
 fn run(example: &str) -> String {
-    let Output { status, stdout, stderr } =
-        Command::new(program(example)).output().expect("`cargo test` has built the example");
+    run_with(example, &[])
+}
+
+fn run_with(example: &str, arguments: &[&str]) -> String {
+    let Output { status, stdout, stderr } = Command::new(program(example))
+        .args(arguments)
+        .output()
+        .expect("`cargo test` has built the example");
     let stdout = String::from_utf8_lossy(&stdout);
     let stderr = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{example}: {status}\n{stdout}\n{stderr}");
@@ -43,9 +49,23 @@ fn hello_greets_and_says_goodbye() {
     assert!(output.contains("greeter/world: goodbye, world (Draining)"), "{output}");
 }
 
+/// With a default of `memory://`, each process would form its own cluster and run every job.
+#[test]
+fn examples_that_join_a_cluster_demand_its_url() {
+    for example in ["singleton", "tasks_from", "cron", "scheduled_job", "wallet", "service_monitor"]
+    {
+        let output = Command::new(program(example)).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains("give a backend URL"),
+            "{example}: {error}"
+        );
+    }
+}
+
 #[test]
 fn service_monitor_runs_each_monitor_once() {
-    let output = run("service_monitor");
+    let output = run_with("service_monitor", &["memory://example"]);
     assert!(output.contains("127.0.0.1 is up"), "{output}");
     assert!(output.contains("of 6"), "{output}");
     assert!(output.contains("gone on all of them"), "{output}");
