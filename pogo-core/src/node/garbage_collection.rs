@@ -134,6 +134,10 @@ impl Node {
             if !self.is_over(child) || child.has_instance() {
                 continue;
             }
+            // This also drops the sighting, so the retention begins again when the query has rows.
+            if self.stored().may_return_with_state(id, child) {
+                continue;
+            }
             let id = id.clone();
             let is_stopped = is_stopped(child);
             let written_at = stamps(child).into_iter().flatten().map(|it| it.version.written_at());

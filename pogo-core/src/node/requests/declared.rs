@@ -38,7 +38,7 @@ pub enum ListRequest {
 }
 
 impl Node {
-    pub(super) const fn stored(&self) -> Stored<'_> {
+    pub(in crate::node) const fn stored(&self) -> Stored<'_> {
         Stored { sets: &self.sets, children: &self.children, members: &self.members }
     }
 

@@ -204,6 +204,54 @@ fn state_of_a_pruned_child_is_deleted_by_a_stop_or_after_the_retention() {
     }
 }
 
+/// Returns a member on which an empty query has pruned `x`, whose state has since outlasted the retention.
+fn after_an_empty_query() -> TestNode {
+    let mut solo = replica(0);
+    solo.running("s.list");
+    apply(&mut solo, 1, Some(&spec("x")));
+    solo.keeps("x", 1, b"7");
+    apply(&mut solo, 2, None);
+    pass_retention(&mut solo);
+    solo
+}
+
+fn store_list(solo: &mut TestNode, revision: u64, child: &str) {
+    let put = Manifest::new(revision, &[spec(child)], &[]).to_put(&set(), None);
+    receive(solo, put.key, put.record);
+}
+
+#[test]
+fn worker_inherits_its_state_however_long_its_query_was_empty() {
+    let mut solo = after_an_empty_query();
+    store_list(&mut solo, 3, "x");
+    pass_retention(&mut solo);
+
+    apply(&mut solo, 3, Some(&spec("x")));
+    assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"7"[..]));
+}
+
+#[test]
+fn retention_begins_when_an_empty_query_has_other_rows_or_is_removed() {
+    let changes: [fn(&mut TestNode); 2] = [
+        |solo| store_list(solo, 3, "y"),
+        |solo| {
+            solo.terminate("s.list");
+            solo.exit("s.list", ExitReason::Normal);
+        },
+    ];
+    for change in changes {
+        let mut solo = after_an_empty_query();
+        change(&mut solo);
+        for _ in 0..5 {
+            solo.advance(Duration::from_secs(60));
+        }
+        assert!(checkpoints::stored_state(&solo, "x").is_some());
+
+        pass_retention(&mut solo);
+        assert!(!solo.store.contains_key(&state_key(&id("x"))));
+    }
+}
+
 #[test]
 fn manifest_is_written_back_after_the_store_loses_data() {
     let mut solo = TestNode::new();

@@ -111,7 +111,7 @@ impl<B: Backends> Builder<B> {
     /// |---|---|
     /// | An element changes | Its child restarts with its state |
     /// | An element disappears | Its child stops. The state stays for the [`retention`](Self::retention) |
-    /// | All elements disappear | The poller also logs a warning, and `pogo status` has a notice |
+    /// | All elements disappear | No state expires until an element returns. The poller logs a warning, and `pogo status` has a notice |
     /// | Nothing changes | The backend gets no request |
     /// | `load` fails, or takes longer than both 30 s and `interval` | No child changes. The poller is unhealthy, and retries after 1 s, 2 s and so on, up to `interval` |
     /// | An element is invalid, or different elements have one key | That child stays as it is, and the others follow the list. The poller is unhealthy |

@@ -24,7 +24,7 @@ use crate::{
     invisible::Escaped,
     node::{
         Declaration, Inspect,
-        features::sets::{Action, Manifest},
+        features::sets::{Action, Manifest, POLLER_SUFFIX},
     },
     placement::cost_in,
     runtime::{
@@ -44,9 +44,6 @@ use crate::{
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after a failed poll. It doubles up to the interval.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-
-/// What the kind of a poller adds to the kind of its children.
-pub(in crate::runtime) const POLLER_SUFFIX: &str = ".list";
 
 /// Returns the id and kind of the child that polls the list of `kind`.
 pub(in crate::runtime) fn poller_name(kind: &str) -> String {

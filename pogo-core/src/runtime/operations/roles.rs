@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     id::{ChildId, Kind},
-    node::MemberView,
-    runtime::operations::polled_list::POLLER_SUFFIX,
+    node::{MemberView, features::sets::POLLER_SUFFIX},
     shard,
 };
 

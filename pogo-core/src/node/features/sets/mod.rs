@@ -31,6 +31,9 @@ use crate::{
     spec::{ChildSpec, Restart},
 };
 
+/// What the id and kind of a poller add to the name of its set.
+pub(crate) const POLLER_SUFFIX: &str = ".list";
+
 /// The newest known manifest of each set, with the record that it was decoded from.
 pub(in crate::node) type Sets = BTreeMap<SetName, (Manifest, Record)>;
 
@@ -72,6 +75,27 @@ impl<'a> Stored<'a> {
 
     fn is_finished(self, child: &Child) -> bool {
         child.present(self.members).is_none()
+    }
+
+    /// Returns whether a query has pruned the child, and may be about to bring it back with its state.
+    ///
+    /// An empty result is usually a mistake in the query or its data. A list is stored before its children are created.
+    pub(in crate::node) fn may_return_with_state(self, id: &ChildId, child: &Child) -> bool {
+        let Some(desired) = child.desired().filter(|desired| desired.is_pruned()) else {
+            return false;
+        };
+
+        child.stored().has_state()
+            && self.sets.iter().any(|(set, (manifest, _))| {
+                (manifest.entries.is_empty() || manifest.has_id(id))
+                    && desired.revision_in(set).is_some()
+                    && self.is_polled(set)
+            })
+    }
+
+    fn is_polled(self, set: &SetName) -> bool {
+        let poller = ChildId::new(format!("{set}{POLLER_SUFFIX}")).ok();
+        poller.and_then(|id| self.children.get(&id)).and_then(Child::live_spec).is_some()
     }
 
     /// Returns whether the manifest or the child's record comes from a newer list than `list`.
