@@ -242,7 +242,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Stores the final state. A checkpoint is preferred, because the successor deletes a handover.
+    /// Stores the final state. A checkpoint is preferred, because it is stored even if the grace period ends first.
     async fn save(self) -> Exit {
         if self.machine.is_stored() || self.stop == Some(StopReason::Terminated) {
             return Ok(());

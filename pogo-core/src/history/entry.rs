@@ -38,9 +38,9 @@ const NO_RECIPIENT: BootId = BootId::from_random(0);
 pub(crate) enum Content {
     /// State that every start inherits.
     Checkpoint,
-    /// State that starts inherit until one of them is ready.
+    /// The final state of an instance without a checkpoint. Every start inherits it too, but it never outranks a checkpoint.
     Handover,
-    /// No state, because an instance has consumed the handover or has started empty.
+    /// No state, because an instance has started empty. Releases up to 0.8.0 also replace a handover with it.
     Empty,
     /// No state, because the backend has lost a checkpoint. This *marker* has the lowest rank of its life.
     Missing,

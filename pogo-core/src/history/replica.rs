@@ -388,8 +388,7 @@ impl Replica {
         let is_lost = self.is_lost(life, kind);
         let is_behind = is_lost || self.awaited().is_some();
 
-        // An older checkpoint is better than none. An older handover has been consumed.
-        let usable = usable.filter(|entry| entry.content == Content::Checkpoint || !is_behind);
+        // An older state is better than none.
         Inheritance { state: usable.and_then(Entry::state), is_behind, is_lost }
     }
 }

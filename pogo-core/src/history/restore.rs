@@ -32,7 +32,7 @@ pub(crate) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Re
         }
         Some(current) if is_fork(&entry, &current) => return Restore::Retain(entry),
         Some(_) => return Restore::Unchanged,
-        // A tombstone marks the handover as consumed, or a later release has written a record that this one cannot read.
+        // An older release has deleted the handover with a tombstone, or a later release has written a record that this one cannot read.
         None if barrier > Some(entry.version) => return Restore::Unchanged,
         None => {}
     }

@@ -229,7 +229,7 @@ impl Writer {
         };
         let min_checkpoints = u64::from(content == Content::Checkpoint);
 
-        // Consuming a handover must not outrank what a duplicate hands over next.
+        // Starting empty must not outrank what a duplicate hands over next.
         let term = if step == Step::Final(Content::Empty) { 0 } else { self.term };
 
         Position {

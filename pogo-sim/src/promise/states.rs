@@ -29,7 +29,7 @@ pub(super) struct States {
     replacements: BTreeMap<u64, Vec<Origin>>,
     /// The replacements that have taken effect as checkpoints.
     succeeded: BTreeSet<u64>,
-    /// The replacements of a child without checkpoints. "If the old state was only handed over, so is the new one."
+    /// The replacements of a child without checkpoints. They can be stored as handovers, for which no start waits if the backend loses them.
     volatile: BTreeSet<u64>,
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn drain_just_after_a_crash_hands_every_state_over() {
         match fact {
             Fact::Exited { child, exported: Some(state), .. } => _ = exported.insert(child, *state),
             Fact::Started(start) => {
-                assert_eq!(start.inherited, exported.remove(&start.child), "{start:?}");
+                assert_eq!(start.inherited, exported.get(&start.child).copied(), "{start:?}");
                 handovers += usize::from(start.inherited.is_some());
             }
             _ => {}
@@ -29,13 +29,13 @@ pub(crate) fn drain_just_after_a_crash_hands_every_state_over() {
 }
 
 #[test]
-pub(crate) fn handed_over_state_is_not_inherited_again_after_a_failure() {
+pub(crate) fn handed_over_state_is_inherited_again_after_a_failure() {
     let outcome = run(
         "0 boot m0\n1000 start m0 c0\n2000 boot m1\n5000 drain m0 5000ms\n12000 fail c0\n15000 heal",
     );
     let inherited: Vec<_> = starts(&outcome).map(|(_, start)| start.inherited).collect();
 
-    assert_eq!(inherited, [None, Some(1), None]);
+    assert_eq!(inherited, [None, Some(1), Some(1)]);
 }
 
 /// Returns for each start of `id` after `from` milliseconds what it has inherited, and the latest acknowledged checkpoint.

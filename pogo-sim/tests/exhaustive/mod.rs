@@ -60,7 +60,8 @@ fn strict_handover_never_duplicates_or_loses_the_child_at_any_crash_point() {
 
 #[test]
 fn available_handover_never_duplicates_or_loses_the_child_at_any_crash_point() {
-    let states = search(Exclusivity::Available, &[Fault::Crash(0), Fault::Crash(1)], usize::MAX);
+    let faults = [Fault::Crash(0), Fault::Crash(1), Fault::Terminate(0)];
+    let states = search(Exclusivity::Available, &faults, usize::MAX);
     println!("{states} states");
     assert!(states > 1_000, "{states} states");
 }

@@ -230,9 +230,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         1,
     ),
     of(
-        "used state is kept",
-        "state is offered again after its instance became ready (R9)",
-        Over::Test(states::handed_over_state_is_not_inherited_again_after_a_failure),
+        "handover is inherited once",
+        "a restart after a failure lacks the handed-over state (R9)",
+        Over::Test(states::handed_over_state_is_inherited_again_after_a_failure),
         1,
     ),
     of(

@@ -377,7 +377,7 @@ fn plan_move(
 /// It has no attempt, start marker or state to lose.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
     let waits = matches!(local.phase(), Phase::Preparing(needs) if needs.claim && !needs.report);
-    let is_unused = child.unused_state().is_none();
+    let is_unused = child.available_state().is_none();
     waits && local.attempt() == 0 && local.spec().restart != Restart::Temporary && is_unused
 }
 

@@ -243,7 +243,7 @@ pub enum Input {
     Hold(Timestamp),
 }
 
-/// How a run uses its state. The node uses this to decide when state is consumed or lost.
+/// How a run uses its state. The node uses this to decide when a run has taken over its state, or has lost it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateUsage {

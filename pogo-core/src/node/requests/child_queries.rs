@@ -38,7 +38,7 @@ impl Inspect<'_> {
             life: child.life(),
             stored,
             current: child.state_head(),
-            announced: child.unused_state().unwrap_or_default().get(),
+            announced: child.available_state().unwrap_or_default().get(),
         };
         let record = decide(None, target, self.node().boot)?;
         Some(Put {

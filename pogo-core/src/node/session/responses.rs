@@ -183,9 +183,6 @@ impl Node {
                     if !self.note_put_failure(&purpose, &reason, is_ambiguous) {
                         continue;
                     }
-                    if !retryable && let Purpose::Child(id, ChildWrite::Repair) = &purpose {
-                        self.with_child(id, state::on_repair_refused);
-                    }
                     // Markers are retried because an operator may fix the cause. A client's change
                     // is retried if an earlier attempt may have been applied, because it cannot be
                     // reported as refused.

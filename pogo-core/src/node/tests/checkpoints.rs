@@ -36,7 +36,7 @@ fn next_start_inherits_the_latest_checkpoint() {
     solo.exit("x", ExitReason::Failed("no".to_owned()));
     solo.advance(Duration::from_secs(1));
     assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"2"[..]));
-    // Unlike handed-over state, a checkpoint remains after the successor is ready.
+    // The checkpoint remains after the successor is ready.
     solo.ready("x");
     assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"2"[..]));
 }

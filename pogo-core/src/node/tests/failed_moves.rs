@@ -157,19 +157,18 @@ fn child_that_fails_only_here_moves_with_its_counters() {
 }
 
 #[test]
-fn run_that_consumed_a_handover_and_failed_early_is_never_retried() {
-    for (seconds, is_retried) in [(1, false), (10, true)] {
-        let (mut solo, child) = beside_working_peer();
-        solo.request(Request::Restart(id(&child)));
-        solo.leaves(&child, b"1");
-        solo.ready(&child);
-        solo.advance(Duration::from_secs(seconds));
-        fail_for_twenty_seconds(&mut solo, &child);
+fn run_that_inherited_a_handover_and_failed_early_is_retried() {
+    let (mut solo, child) = beside_working_peer();
+    solo.request(Request::Restart(id(&child)));
+    solo.leaves(&child, b"1");
+    solo.ready(&child);
+    solo.advance(Duration::from_secs(1));
+    fail_for_twenty_seconds(&mut solo, &child);
+    assert!(rejects(&solo, &child));
 
-        solo.report("b", &child, ReportPhase::Running);
-        solo.advance(Duration::from_secs(3_600));
-        assert_eq!(rejects(&solo, &child), !is_retried);
-    }
+    solo.report("b", &child, ReportPhase::Running);
+    solo.advance(Duration::from_secs(3_600));
+    assert!(!rejects(&solo, &child));
 }
 
 #[test]

@@ -92,24 +92,20 @@ fn state_is_written_before_the_child_is_released() {
 }
 
 #[test]
-fn stateless_release_names_a_newer_sequence_only_if_the_consumed_marker_was_rejected() {
-    for (is_refused, lineage) in [(false, None), (true, Some(StateSequence::new(2)))] {
-        let mut solo = TestNode::new();
-        let child = TestNode::child_of("b");
-        solo.running(&child);
-        solo.request(Request::Restart(id(&child)));
-        solo.leaves(&child, b"7");
-        solo.answers_put = false;
-        solo.ready(&child);
-        if is_refused {
-            let refusal = membership::MembershipError::ClockAhead { ahead_ms: 100_000 };
-            solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refusal)));
-        }
-        solo.join("b");
-        solo.want("b", &child);
-        solo.exit(&child, ExitReason::Normal);
-        assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
-    }
+fn run_that_hands_nothing_over_passes_on_the_state_that_it_has_inherited() {
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
+    solo.running(&child);
+    solo.request(Request::Restart(id(&child)));
+    solo.leaves(&child, b"7");
+    solo.ready(&child);
+
+    solo.join("b");
+    solo.want("b", &child);
+    solo.exit(&child, ExitReason::Normal);
+
+    let lineage = Some(StateSequence::new(1));
+    assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
 }
 
 #[test]
@@ -149,7 +145,10 @@ fn owner_requests_a_handover_and_starts_with_the_state() {
     assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"7"[..]));
     assert!(!solo.wants(&child), "the handover is complete");
     solo.ready(&child);
-    assert_eq!(checkpoints::stored_state(&solo, &child), None, "the handover is consumed");
+
+    solo.exit(&child, ExitReason::Failed("no".into()));
+    solo.advance(Duration::from_secs(1));
+    assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"7"[..]), "an error loses no state");
 }
 
 #[test]
@@ -464,19 +463,19 @@ fn retry_inherits_state_handed_over_since_the_last_attempt() {
 }
 
 #[test]
-fn consumed_state_is_removed_again_after_a_store_rollback() {
-    let mut solo = TestNode::new();
+fn latest_handover_is_written_back_after_a_store_rollback() {
+    let mut solo = heir();
     let key = state_key(&id("x"));
-    solo.store.insert(key.clone(), state_of(1, "old"));
-    solo.event(membership::Event::Shared(vec![(key.clone(), state_of(1, "old"))]));
-    solo.start(spec("x")).unwrap();
     solo.ready("x");
-    let used = solo.store.get(&key).cloned().unwrap();
-    assert_eq!(checkpoints::stored_state(&solo, "x"), None);
-    solo.event(membership::Event::Shared(vec![(key.clone(), used.clone())]));
+    solo.request(Request::Restart(id("x")));
+    solo.leaves("x", b"new");
+    solo.ready("x");
+    let latest = solo.store.get(&key).cloned().unwrap();
+    solo.event(membership::Event::Shared(vec![(key.clone(), latest.clone())]));
+
     solo.store.insert(key.clone(), state_of(1, "old"));
     state_loss::roll_back(&mut solo);
-    assert_eq!(solo.store.get(&key), Some(&used));
+    assert_eq!(solo.store.get(&key), Some(&latest));
 }
 
 #[test]
@@ -586,17 +585,15 @@ fn heir() -> TestNode {
 }
 
 #[test]
-fn stale_read_does_not_restore_consumed_state() {
-    for is_removed in [false, true] {
-        let mut solo = heir();
-        solo.answers_put = is_removed;
-        solo.ready("x");
-        solo.answers_put = true;
-        // The restart creates a version that has never been ready.
-        solo.request(Request::Restart(id("x")));
-        solo.exit("x", ExitReason::Normal);
-        assert_eq!(restarted_beside_a_late_read(&mut solo, Some(&state_of(1, "old"))), None);
-    }
+fn stale_read_does_not_restore_replaced_state() {
+    let mut solo = heir();
+    solo.ready("x");
+    // The restart creates a version that has never been ready.
+    solo.request(Request::Restart(id("x")));
+    solo.leaves("x", b"new");
+
+    let given = restarted_beside_a_late_read(&mut solo, Some(&state_of(1, "old")));
+    assert_eq!(given.as_deref(), Some(&b"new"[..]));
 }
 
 #[test]

@@ -91,14 +91,15 @@ fn child_stays_while_two_members_reject_it() {
 }
 
 #[test]
-fn child_stays_after_it_has_consumed_handed_over_state() {
+fn child_with_handed_over_state_tries_another_member_too() {
     let (mut solo, child) = cluster();
     solo.running(&child);
     solo.request(Request::Restart(id(&child)));
     solo.leaves(&child, b"state");
     assert!(solo.started.last().unwrap().inherited.is_some());
 
-    assert_eq!(fail_for(&mut solo, &child, 60), None);
+    assert!(fail_for(&mut solo, &child, 60).is_some());
+    assert!(checkpoints::stored_state(&solo, &child).is_some());
 }
 
 #[test]

@@ -290,7 +290,7 @@ impl<S> ChildContext<S> {
 impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// Returns the state that an earlier instance handed over or checkpointed, if any.
     ///
-    /// Handed-over state is offered to every attempt until one has decoded it and is ready.
+    /// Every start gets that state, also after a failure or a crash, until a later checkpoint or handover replaces it.
     ///
     /// If the state has fields that `S` does not know, this run's checkpoints and its handover keep them.
     ///
@@ -344,6 +344,9 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
 
     /// Sets the state that the next instance inherits after a requested stop. A later call to this
     /// method or to [`checkpoint`](Self::checkpoint) replaces it.
+    ///
+    /// Like a checkpoint, the state stays stored, so a start after a later failure inherits it again. If it has work that must not
+    /// be repeated, such as a buffer, checkpoint a state without that work once it is done.
     ///
     /// The state is stored only when the run ends. If the run ends without a stop request or its member
     /// lost ownership, the state is dropped and [`HandoverLost`](crate::node::Event::HandoverLost) is emitted.

@@ -38,8 +38,6 @@ pub(in crate::node) enum Evidence {
     Run,
     /// A run could not decode its state or arguments. A retry would be futile.
     Incompatible,
-    /// A run failed after it had consumed handed-over state. A retry could destroy state again.
-    LostState,
 }
 
 impl Child {
@@ -67,16 +65,14 @@ impl Local {
 
     /// Returns whether the child may move without evidence against this member.
     ///
-    /// Failures during probation will provide such evidence. Handed-over state would be lost on each further member, and
-    /// retained state cannot leave this one.
+    /// Failures during probation will provide such evidence. Retained state cannot leave this member.
     pub(in crate::node) fn may_move_tentatively(&self) -> bool {
-        !self.is_on_probation && !self.state.has_consumed_handover() && !self.state.is_retained()
+        !self.is_on_probation && !self.state.is_retained()
     }
 
     pub(super) fn end_probation_if_stable(&mut self, now: Timestamp) {
         if matches!(self.phase, Phase::Running { since, .. } if now.since(since) >= PROBATION) {
             self.is_on_probation = false;
-            self.state.on_stable_run();
         }
     }
 }
@@ -114,7 +110,7 @@ pub(in crate::node) fn reconsider_rejection(view: &mut ChildView<'_>, rejection:
     }
     match rejection {
         Some(Evidence::Check) => begin_check(view),
-        Some(Evidence::Run | Evidence::Incompatible | Evidence::LostState) => {
+        Some(Evidence::Run | Evidence::Incompatible) => {
             withdraw_rejection(view);
         }
         None => {}
@@ -154,11 +150,7 @@ fn evidence(config: &Config, local: &Local, reason: &ExitReason) -> Option<Evide
         }
         ExitReason::Normal | ExitReason::Aborted => false,
     };
-    is_specific.then(|| evidence_of_run(local))
-}
-
-fn evidence_of_run(local: &Local) -> Evidence {
-    if local.state.has_consumed_handover() { Evidence::LostState } else { Evidence::Run }
+    is_specific.then_some(Evidence::Run)
 }
 
 /// Rejects a child whose run has just failed, if another member can take over.
@@ -171,14 +163,14 @@ pub(in crate::node) fn reject_failing(view: &mut ChildView<'_>, reason: &ExitRea
         local.failures.attribute_to_member(reason);
     }
 
-    let evidence = evidence_of_run(local);
-    view.push(Effect::Reject(reason.to_string(), evidence));
+    view.push(Effect::Reject(reason.to_string(), Evidence::Run));
 }
 
 /// Like [`reject_failing`], but never attributes the failures to this member, so that the next one does not blame the move.
 pub(in crate::node) fn reject_tentatively(view: &mut ChildView<'_>, reason: String) {
-    let Some(local) = view.child.local().filter(|_| may_reject(view)) else { return };
-    view.push(Effect::Reject(reason, evidence_of_run(local)));
+    if view.child.local().is_some() && may_reject(view) {
+        view.push(Effect::Reject(reason, Evidence::Run));
+    }
 }
 
 fn may_reject(view: &ChildView<'_>) -> bool {

@@ -128,7 +128,6 @@ fn become_idle(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
     }
 
     let child = &*view.child;
-    let lineage = lineage.or_else(|| child.unstored_consumption());
     let ran = child.local().filter(|local| !local.state.is_outdated()).map(|local| local.version);
     let is_current = child.live_spec().is_some_and(|(_, version)| Some(version) == ran);
     let is_only_instance = child.suspension().is_none() && !child.is_held_elsewhere();
@@ -143,7 +142,6 @@ fn become_idle(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
 /// Removes an instance after its handover. If this member is leaving and a successor is known,
 /// publishes a release instead, because the report could vanish before the state arrives.
 fn drop_handed_over(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
-    let lineage = lineage.or_else(|| view.child.unstored_consumption());
     match other_owner(view) {
         Some(to) if lineage.is_some() && view.member.is_leaving() => {
             begin_release(view, to, lineage);
@@ -154,7 +152,6 @@ fn drop_handed_over(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
 
 /// Releases the claim, if one is held, and then the child.
 pub(super) fn begin_release(view: &mut ChildView<'_>, to: BootId, lineage: Option<StateSequence>) {
-    let lineage = lineage.or_else(|| view.child.unstored_consumption());
     if view.child.detail().claim.token().is_none() {
         return release(view, to, lineage);
     }
@@ -177,7 +174,7 @@ pub(in crate::node) fn forward(view: &mut ChildView<'_>, to: BootId) {
 
     view.note(MoveReason::Forwarded.description());
     view.push(Effect::InstanceChanged);
-    begin_release(view, to, view.child.unused_state());
+    begin_release(view, to, view.child.available_state());
 }
 
 /// Publishes or withdraws the offer of the local instance (R21).

@@ -24,7 +24,7 @@ pub(in crate::node) fn on_ready(view: &mut ChildView<'_>, run: RunId, endpoint: 
         local.was_ready = true;
         view.child.has_run = true;
         set_phase(view, Phase::Running { run, since: view.member.now.mono }, "ready");
-        state::consume(view);
+        state::take_over(view);
     } else if local.is_running() && endpoint.is_some() {
         // The run is already ready and is only setting or changing its endpoint.
         local.set_endpoint(endpoint);

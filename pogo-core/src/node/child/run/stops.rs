@@ -97,8 +97,7 @@ pub(in crate::node) fn try_move(view: &mut ChildView<'_>, mv: Move) -> bool {
         (Move::Requested(to), None) if local.state.is_retained() => {
             hand_over(view, None, AfterExport::Release { to });
         }
-        // Pass on state that no attempt has consumed.
-        (Move::Requested(to), None) => begin_release(view, to, view.child.unused_state()),
+        (Move::Requested(to), None) => begin_release(view, to, view.child.available_state()),
         (Move::NobodyEligible, Some(_)) => request_stop(view, StopCause::NobodyEligible),
         (Move::NobodyEligible, None) => remove(view, DropReason::NobodyEligible),
         (Move::Awaited, _) | (Move::Succeeded(_), None) => return false,

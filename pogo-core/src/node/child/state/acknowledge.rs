@@ -98,7 +98,7 @@ fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<E
 
 fn finish_export(view: &ChildView<'_>, write: &Write) -> Export {
     // A concurrent handover may have replaced this one.
-    let latest = view.child.state_head().map(|_| view.child.unused_state());
+    let latest = view.child.state_head().map(|_| view.child.available_state());
     Export::Finished(latest.unwrap_or(Some(write.sequence)))
 }
 
@@ -163,7 +163,7 @@ pub(in crate::node::child) fn on_failed(
             fail(view, write, error);
             Retry::Obsolete
         }
-        AfterFailure::GiveUp => Retry::Abandoned(Export::Finished(view.child.unused_state())),
+        AfterFailure::GiveUp => Retry::Abandoned(Export::Finished(view.child.available_state())),
         AfterFailure::Overdue(state)
             if view.child.exporting().is_some_and(|then| may_undo_stop(view, then)) =>
         {
@@ -195,7 +195,7 @@ fn fail(view: &mut ChildView<'_>, write: Write, reason: &str) -> Option<Export> 
         }
         WriteKind::Final { .. } => fail_export(view, write, reason),
         WriteKind::Flush { .. } | WriteKind::Completion => {
-            Some(Export::Finished(view.child.unused_state()))
+            Some(Export::Finished(view.child.available_state()))
         }
     }
 }

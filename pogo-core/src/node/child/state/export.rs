@@ -28,7 +28,7 @@ use crate::{
 const UNDO_AFTER: Duration = Duration::from_millis(500);
 
 impl Child {
-    /// Returns the state that `local` has last checkpointed or inherited, unless it was consumed or replaced.
+    /// Returns the state that `local` has last checkpointed or inherited, unless it was replaced.
     fn latest_state(&self, local: &Local) -> Option<Bytes> {
         let writing = local.state.writing();
         let stored = || self.state_head().filter(|head| writing.writer().knows(head))?.state();
@@ -45,7 +45,7 @@ impl Child {
             && writing.is_idle()
             && !local.state.loading().is_behind()
             && self.stored().stamp().is_some_and(|stamp| stamp.version == head.version)
-            && self.unused_state() == Some(head.history.sequence())
+            && self.available_state() == Some(head.history.sequence())
             && head.state().as_ref() == Some(state)
     }
 }
@@ -55,7 +55,7 @@ impl Child {
 pub(in crate::node::child) enum Export {
     /// A write is in flight.
     Writing,
-    /// Nothing is left to write. The successor must accept no state older than this entry.
+    /// Nothing is left to write. The successor must report a loss if it finds only a state older than this entry.
     Finished(Option<StateSequence>),
     /// The child is complete. If a concurrent branch may survive that, this is the entry that it must win against.
     Completed(Option<Arc<History>>),
@@ -115,9 +115,8 @@ fn export_storable(
     let state = state.filter(|state| !is_loser || Some(state) != writing.checkpoint());
     // A terminated child has no successor to inherit the state.
     let Some(state) = state.filter(|_| child.keeps_state_of(local)) else {
-        // Announce the state that no attempt consumed, even if it is missing, so that the
-        // successor accepts nothing older.
-        return Some(Export::Finished(child.unused_state()));
+        // Announce the stored state, even if it is missing, so that the successor waits for it or reports the loss.
+        return Some(Export::Finished(child.available_state()));
     };
 
     // As a checkpoint, idle state also survives a crash after the child has woken up.
@@ -132,7 +131,7 @@ fn export_storable(
         // No successor confirms this state, so a minority must not take it for stored.
         begin_export(view, Write::new(kind, state, Step::Checkpoint))
     } else if then == AfterExport::Idle && child.has_stored(local, &state) {
-        Export::Finished(child.unused_state())
+        Export::Finished(child.available_state())
     } else {
         begin_export(view, Write::new(kind, state, Step::Final(content)))
     })
@@ -163,7 +162,7 @@ fn export_outdated(view: &mut ChildView<'_>, state: Bytes, content: Content) -> 
         store_fork(view, &entry);
     }
     view.report_state_lost(OUTDATED);
-    Export::Finished(view.child.unused_state())
+    Export::Finished(view.child.available_state())
 }
 
 /// Passes the final state of a superseded instance to the surviving one on the member `to`.
@@ -192,11 +191,7 @@ pub(super) fn fail_export(view: &mut ChildView<'_>, write: Write, reason: &str) 
         return Some(undo_stop(view, write.state, reason));
     }
     view.report_state_lost(reason);
-
-    // The backend may also have refused to delete the consumed state, for example because this
-    // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
-    let announced = view.child.local()?.state.is_volatile().then_some(write.sequence);
-    Some(Export::Finished(announced))
+    Some(Export::Finished(None))
 }
 
 /// Drops the unsent writes of an instance that is about to be removed, and reports the state that is lost with it.

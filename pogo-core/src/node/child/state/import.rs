@@ -44,7 +44,7 @@ impl Child {
 
     /// Returns whether the backend may have state that a new instance would inherit.
     pub(in crate::node) fn may_have_state(&self, session: &Session) -> bool {
-        self.released_state().max(self.unused_state()).is_some()
+        self.released_state().max(self.available_state()).is_some()
             || self.may_have_unread_state(session)
             || self.is_completion_unpublished()
     }
@@ -178,10 +178,9 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
 
     let Machines { loading, writing, .. } = view.child.local_mut()?.state.machines_mut();
     writing.begin_attempt(new_writer, checkpoint);
-    // A failed checkpoint may stay. An empty entry after it would have its rank, and could replace a successor's checkpoint.
+    // A failed checkpoint may stay. Another entry after it would have its rank, and could replace a successor's checkpoint.
     let has_failed_handover = has_failed_write && !writing.writer().counts_unconfirmed_checkpoint();
-    let has_handover = has_failed_handover || content == Some(Content::Handover);
-    let start = loading.begin_attempt(is_behind, has_handover);
+    let start = loading.begin_attempt(is_behind, has_failed_handover);
 
     if start.ends_wait {
         view.push(Effect::ReportChanged);
@@ -193,7 +192,10 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
         report_missing(view, inheritance.state.is_some());
     }
 
-    pending.or(inheritance.state)
+    let is_dropped = is_mutated("handover is inherited once")
+        && content == Some(Content::Handover)
+        && view.child.local().is_some_and(|local| local.state.is_volatile());
+    pending.or(inheritance.state).filter(|_| !is_dropped)
 }
 
 /// Reports a loss if the local instance is about to be removed after it has read the state record in vain. The next
@@ -238,31 +240,37 @@ pub(in crate::node) fn on_usage(view: &mut ChildView<'_>, run: RunId, usage: Sta
         | StateUsage::Undecodable => {
             local.state.machines_mut().loading.on_usage(usage);
             if usage == StateUsage::Decoded && local.is_running() {
-                consume(view);
+                take_over(view);
             }
         }
     }
 }
 
-/// Replaces a handover that the run has taken over with an empty entry, so that it is not inherited twice.
-pub(in crate::node::child) fn consume(view: &mut ChildView<'_>) {
+/// Records that a ready run has its state. Stores that state if the backend lacks it, so that later starts inherit the same.
+pub(in crate::node::child) fn take_over(view: &mut ChildView<'_>) {
     let child = &mut *view.child;
     let Some(local) = child.local_mut() else { return };
-    if !local.state.consume() {
+    let retained = local.state.undoing().retained().cloned();
+    if !local.state.take_over() {
         return;
     }
 
-    let is_volatile = local.state.is_volatile();
     child.stored_mut().replica_mut().waive();
 
-    let writer = child.local().map(|local| local.state.writing().writer());
+    let Some(local) = child.local() else { return };
     let is_replaced =
-        child.state_head().zip(writer).is_some_and(|(head, writer)| !writer.knows(head));
-    if is_volatile
-        && !is_replaced
-        && !is_mutated("used state is kept")
-        && let Some(entry) = append_unawaited(view, Bytes::new(), Step::Final(Content::Empty))
-    {
+        child.state_head().is_some_and(|head| !local.state.writing().writer().knows(head));
+    if local.state.has_checkpoint() || is_replaced {
+        return;
+    }
+
+    let (state, content) = match retained {
+        Some(state) => (state, Content::Handover),
+        None if child.inheritance(local).state.is_none() => (Bytes::new(), Content::Empty),
+        // The run continues from an older handover, which stays.
+        None => return,
+    };
+    if let Some(entry) = append_unawaited(view, state, Step::Final(content)) {
         observe_own(view, entry);
     }
 }

@@ -12,7 +12,7 @@ pub(in crate::node) struct InstanceState {
     /// The hybrid clock time of the first launch, in milliseconds.
     launched: u64,
     /// Whether an attempt has become ready and so taken over its inherited state.
-    has_consumed: bool,
+    has_taken_over: bool,
     /// Whether a run has a state type.
     is_stateful: bool,
     /// Whether this member has seen the end of the instance's life. A later spec record may omit that end.
@@ -81,14 +81,14 @@ impl InstanceState {
     }
 
     /// Records that the run has taken over its state. Returns whether the stored entry must now be replaced.
-    pub(super) fn consume(&mut self) -> bool {
+    pub(super) fn take_over(&mut self) -> bool {
         if self.loading().usage() == Some(StateUsage::Unread) {
             return false;
         }
-        self.has_consumed = true;
+        self.has_taken_over = true;
         let Some(machines) = &mut self.machines else { return false };
         machines.undoing.release();
-        machines.loading.consume()
+        machines.loading.take_over()
     }
 
     /// Returns whether the instance has inherited, stored or requested a checkpoint.
@@ -97,21 +97,9 @@ impl InstanceState {
         writing.checkpoint().is_some() || writing.unacknowledged().is_some()
     }
 
-    /// Returns whether the child's state exists only in the memory of its run.
+    /// Returns whether the child's progress since its start exists only in the memory of its run.
     pub(super) fn is_volatile(&self) -> bool {
-        self.has_consumed && !self.has_checkpoint()
-    }
-
-    /// Returns whether a short run has consumed handed-over state, without storing a checkpoint instead.
-    pub(in crate::node::child) fn has_consumed_handover(&self) -> bool {
-        self.loading().has_consumed_handover && self.is_volatile()
-    }
-
-    /// Records that a run has lasted, so that its failure is not a result of the move.
-    pub(in crate::node::child) fn on_stable_run(&mut self) {
-        if let Some(machines) = &mut self.machines {
-            machines.loading.has_consumed_handover = false;
-        }
+        self.has_taken_over && !self.has_checkpoint()
     }
 
     /// Returns whether giving up the instance needs a write of its state.

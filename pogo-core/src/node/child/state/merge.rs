@@ -101,9 +101,6 @@ pub(super) fn repair(view: &mut ChildView<'_>) {
 }
 
 pub(in crate::node) fn on_repaired(view: &mut ChildView<'_>) {
-    if let Some(stored) = view.child.stored_if_any() {
-        stored.is_repair_refused = false;
-    }
     clear_store_error(view, false);
     delete_if_ended(view);
 }
@@ -119,11 +116,6 @@ pub(in crate::node) fn on_repair_conflict(
         view.child.stored_mut().replica_mut().roll_back();
         repair(view);
     }
-}
-
-/// Records that the backend refused a repair. The send queue retries it.
-pub(in crate::node) fn on_repair_refused(view: &mut ChildView<'_>) {
-    view.child.stored_mut().is_repair_refused = true;
 }
 
 /// Handles a state record that the backend no longer has. If the child still needs it, writes back the copy or a

@@ -26,8 +26,6 @@ pub(in crate::node) struct StoredState {
     replica: Option<Box<Replica>>,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
-    /// Whether the backend has refused the latest repair of the record.
-    pub(super) is_repair_refused: bool,
     /// Whether this member owned the child when it was woken, and has seen no holder since.
     is_woken_here: bool,
     /// The number of holders that crashed before this member knew of any state. One may have written the first entry.
@@ -35,13 +33,8 @@ pub(in crate::node) struct StoredState {
 }
 
 impl StoredState {
-    pub(in crate::node) const NONE: Self = Self {
-        replica: None,
-        may_be_unannounced: false,
-        is_repair_refused: false,
-        is_woken_here: false,
-        early_crashes: 0,
-    };
+    pub(in crate::node) const NONE: Self =
+        Self { replica: None, may_be_unannounced: false, is_woken_here: false, early_crashes: 0 };
 
     pub(in crate::node) fn replica(&self) -> Option<&Replica> {
         self.replica.as_deref()
@@ -122,7 +115,6 @@ impl StoredState {
     /// Forgets a record that the backend has garbage-collected.
     pub(in crate::node) fn forget(&mut self) {
         self.replica = None;
-        self.is_repair_refused = false;
         self.is_woken_here = false;
     }
 
@@ -256,17 +248,8 @@ impl Child {
             && self.state_head().is_some_and(|head| Some(head.history.sequence()) == idle)
     }
 
-    /// Returns the sequence number of the newest state that no attempt has consumed.
-    pub(in crate::node) fn unused_state(&self) -> Option<StateSequence> {
+    /// Returns the sequence number of the newest state that a start should inherit.
+    pub(in crate::node) fn available_state(&self) -> Option<StateSequence> {
         self.stored().replica()?.available(self.life())
-    }
-
-    /// Returns the sequence number of the entry that marks a handover as consumed, if the backend refuses to store it.
-    /// A release announces that number, so that the successor rejects the handover as too old.
-    pub(in crate::node::child) fn unstored_consumption(&self) -> Option<StateSequence> {
-        let stored = self.stored();
-        let head =
-            self.state_head().filter(|head| stored.is_repair_refused && !head.has_state())?;
-        (stored.stamp()?.version != head.version).then(|| head.history.sequence())
     }
 }

@@ -71,7 +71,7 @@ pub(super) fn append_unawaited(
     step: Step,
 ) -> Option<Entry> {
     let writing = view.child.local()?.state.writing();
-    let alarm = if step == Step::Final(Content::Empty) {
+    let alarm = if matches!(step, Step::Final(_)) {
         // The entry descends from the write in flight.
         writing.write().and_then(|write| write.alarm)
     } else {

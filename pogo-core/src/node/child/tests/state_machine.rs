@@ -101,6 +101,12 @@ fn final_state_that_keeps_failing_goes_to_the_next_attempt() {
     assert!(
         matches!(it.outputs()[..], [Output::StartChild(start)] if start.inherited == Some("1".into()))
     );
+
+    // Once the run is ready, the state must not exist only in its memory.
+    let run = it.child.local().unwrap().run().unwrap();
+    it.with(|view| run::on_ready(view, run, None));
+    let (put, _) = it.write().unwrap();
+    assert_eq!(Entry::read(&put.record).unwrap().state().unwrap(), "1");
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Node {
         // The release would not carry earlier failures, or the need to look for unannounced state.
         let has_history = child.releases().next().is_some()
             || child.rare().former.is_some()
-            || (child.may_have_state(&self.session) && child.unused_state().is_none());
+            || (child.may_have_state(&self.session) && child.available_state().is_none());
         (!has_history && !self.session.is_read_only).then_some(to)
     }
 

@@ -132,7 +132,7 @@ fn failing_children(observer: Observer<'_>) -> impl Iterator<Item = &ChildId> {
         .node
         .rejections
         .iter()
-        .filter(|(_, evidence)| matches!(evidence, Evidence::Run | Evidence::LostState))
+        .filter(|(_, evidence)| **evidence == Evidence::Run)
         .map(|(id, _)| id);
 
     unwell.chain(rejected)

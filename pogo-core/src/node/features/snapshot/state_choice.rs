@@ -120,7 +120,7 @@ impl Inspect<'_> {
 
         // A member may be about to announce the lost checkpoint.
         let lost = child.stored().replica().and_then(|it| it.lost_sequence(child.life()));
-        let announced = child.released_state().max(child.unused_state()).max(lost);
+        let announced = child.released_state().max(child.available_state()).max(lost);
 
         Some(StateQuery {
             id: id.clone(),
@@ -176,7 +176,7 @@ impl FoundStates {
     fn is_missing(&self) -> bool {
         let content = self.current.as_ref().map(|it| it.content);
         content == Some(Content::Missing)
-            || (self.is_behind() && content != Some(Content::Checkpoint))
+            || (self.is_behind() && !self.current.as_ref().is_some_and(Entry::has_state))
     }
 
     fn is_behind(&self) -> bool {
@@ -186,8 +186,8 @@ impl FoundStates {
 
     /// Returns the write that lets a waiting child continue from the stored checkpoint, if a newer one was lost.
     pub(crate) fn accept_rollback(&self) -> Option<Put> {
-        let current = self.current.as_ref().filter(|it| it.content == Content::Checkpoint);
-        let current = current.filter(|_| self.is_behind())?;
+        let current =
+            self.current.as_ref().filter(|entry| entry.has_state() && self.is_behind())?;
         let record = history::accept(current, self.query.boot, self.query.announced)?;
         Some(Put { key: state_key(&self.query.id), record, expect: Expect::Exactly(self.stored?) })
     }

@@ -9,8 +9,6 @@ pub(in crate::node::child) struct Loading {
     phase: Phase,
     /// Whether the latest attempt started without state that was written before it.
     is_behind: bool,
-    /// Whether an attempt has consumed a handover, and no run has been stable since.
-    pub(in crate::node::child) has_consumed_handover: bool,
     /// The run's latest report about its inherited or final state.
     usage: Option<StateUsage>,
 }
@@ -30,8 +28,8 @@ enum Phase {
     Settled,
     /// The start waits for an operator, because the checkpoint is missing.
     AwaitsOperator,
-    /// The stored entry is a handover or is missing, so a ready run must replace it with an empty one.
-    Unconsumed,
+    /// The latest state is missing, or its write has failed. A ready run must store the state that it has instead.
+    Unstored,
 }
 
 /// What the start of an attempt must report.
@@ -53,13 +51,7 @@ pub(in crate::node::child) enum Loss {
 
 impl Loading {
     pub(super) const fn new() -> Self {
-        Self {
-            read: Read::NotRequested,
-            phase: Phase::Settled,
-            is_behind: false,
-            has_consumed_handover: false,
-            usage: None,
-        }
+        Self { read: Read::NotRequested, phase: Phase::Settled, is_behind: false, usage: None }
     }
 
     pub(in crate::node::child) fn has_requested_read(&self) -> bool {
@@ -95,17 +87,18 @@ impl Loading {
         self.phase = Phase::AwaitsOperator;
     }
 
-    /// Begins an attempt. `has_handover` is whether the backend may have a state that only one run may inherit.
+    /// Begins an attempt. `has_failed_handover` is whether it inherits a handover that the backend has not acknowledged.
     pub(in crate::node::child) fn begin_attempt(
         &mut self,
         is_behind: bool,
-        has_handover: bool,
+        has_failed_handover: bool,
     ) -> AttemptStart {
         let loss = if self.is_behind { Loss::Known } else { Loss::New };
         let start =
             AttemptStart { ends_wait: self.awaits_operator(), loss: is_behind.then_some(loss) };
 
-        self.phase = if is_behind || has_handover { Phase::Unconsumed } else { Phase::Settled };
+        self.phase =
+            if is_behind || has_failed_handover { Phase::Unstored } else { Phase::Settled };
         self.is_behind = is_behind;
         self.usage = None;
         start
@@ -121,10 +114,9 @@ impl Loading {
     }
 
     /// Records that the run has taken over its state. Returns whether the stored entry must now be replaced.
-    pub(in crate::node::child) fn consume(&mut self) -> bool {
-        let must_replace = self.phase == Phase::Unconsumed;
+    pub(in crate::node::child) fn take_over(&mut self) -> bool {
+        let must_replace = self.phase == Phase::Unstored;
         if must_replace {
-            self.has_consumed_handover = true;
             self.phase = Phase::Settled;
         }
         must_replace
@@ -146,13 +138,13 @@ mod tests {
     }
 
     #[test]
-    fn handover_is_consumed_once_and_a_checkpoint_never() {
+    fn only_a_failed_handover_is_stored_again_and_only_once() {
         let mut loading = Loading::new();
         loading.begin_attempt(false, true);
-        assert!(loading.consume());
-        assert!(!loading.consume());
+        assert!(loading.take_over());
+        assert!(!loading.take_over());
         loading.begin_attempt(false, false);
-        assert!(!loading.consume());
+        assert!(!loading.take_over());
     }
 
     #[test]
@@ -160,7 +152,7 @@ mod tests {
         let mut loading = Loading::new();
         let losses = [true, true, false, true].map(|it| loading.begin_attempt(it, false).loss);
         assert_eq!(losses, [Some(Loss::New), Some(Loss::Known), None, Some(Loss::New)]);
-        assert!(loading.consume(), "the marker of the missing state must be replaced");
+        assert!(loading.take_over(), "the marker of the missing state must be replaced");
     }
 
     #[test]
