@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
@@ -43,6 +43,8 @@ struct Driver<'a> {
     warning: Option<String>,
     published: Option<(Status, Option<String>)>,
     stop: Option<StopReason>,
+    /// Resolves when the member begins to shut down, and is then removed.
+    shutdown: Option<BoxFuture<'a, ()>>,
     signals: Option<watch::Receiver<Vec<Signal>>>,
     /// Delays planned moves from before a run is prepared until its outcome is stored.
     guard: Option<BusyGuard>,
@@ -55,6 +57,7 @@ struct Driver<'a> {
 enum Wake {
     Ended(End),
     Stop(StopReason),
+    Shutdown,
     Stored,
     Guard(BusyGuard),
     Triggers(Vec<u64>),
@@ -88,6 +91,10 @@ where
         warning,
         published: None,
         stop: None,
+        shutdown: cx
+            .supervisor()
+            .ok()
+            .map(|member| internal::shutdown_token(&member).cancelled_owned().boxed()),
         signals: None,
         guard: None,
         guard_request: None,
@@ -131,7 +138,7 @@ impl Driver<'_> {
             // Each run takes a new guard, so that the child can move between consecutive runs.
             self.guard = None;
         }
-        if self.machine.is_waiting() && self.guard.is_none() && self.guard_request.is_none() {
+        if self.machine.wants_to_start() && self.guard.is_none() && self.guard_request.is_none() {
             self.guard_request = Some(Box::pin(self.cx.busy()));
         }
     }
@@ -142,6 +149,7 @@ impl Driver<'_> {
             biased;
             end = complete(&mut self.job) => Wake::Ended(end),
             reason = self.cx.stopping(), if self.stop.is_none() => Wake::Stop(reason),
+            () = complete(&mut self.shutdown) => Wake::Shutdown,
             () = complete(&mut self.checkpoint) => Wake::Stored,
             guard = complete(&mut self.guard_request) => guard.map_or_else(Wake::Stop, Wake::Guard),
             Some(raised) = triggers(self.cx, self.signals.as_mut()) => Wake::Triggers(raised),
@@ -156,6 +164,7 @@ impl Driver<'_> {
                 self.machine.stop(describe(&reason));
                 self.stop = Some(reason);
             }
+            Wake::Shutdown => self.machine.defer_runs(),
             Wake::Stored => self.machine.checkpoint_stored(),
             Wake::Guard(guard) => {
                 self.guard = Some(guard);
@@ -185,10 +194,15 @@ impl Driver<'_> {
 
     /// Logs and counts the changes of runs, and publishes the status and health if they have changed.
     fn report(&mut self) {
+        self.count_ended_runs();
         for run in self.machine.events.drain(..) {
             log(self.cx, &run);
             if let Ok(member) = self.cx.supervisor() {
-                metrics::record(schedule_meter(&member), &run, self.schedule.planned_start(&run));
+                metrics::record_change(
+                    schedule_meter(&member),
+                    &run,
+                    self.schedule.planned_start(&run),
+                );
             }
             (self.schedule.observer)(&run);
         }
@@ -207,7 +221,28 @@ impl Driver<'_> {
         }
     }
 
-    /// Stores the final state. A checkpoint is preferred, because the successor deletes a handover.
+    /// Adds the ended runs to the metrics. A member that leaves may not be scraped again, so it passes them to the successor.
+    fn count_ended_runs(&mut self) {
+        let Ok(member) = self.cx.supervisor() else { return };
+        let is_leaving = self.shutdown.is_none()
+            || matches!(
+                self.stop,
+                Some(
+                    StopReason::Moving { .. }
+                        | StopReason::Draining
+                        | StopReason::SupervisorStopped
+                )
+            );
+        if is_leaving {
+            return;
+        }
+
+        for (outcome, runs) in self.machine.take_uncounted() {
+            metrics::record_ends(schedule_meter(&member), outcome, runs);
+        }
+    }
+
+    /// Stores the final state. A checkpoint is preferred, because it is stored even if the grace period ends first.
     async fn save(self) -> Exit {
         if self.machine.is_stored() || self.stop == Some(StopReason::Terminated) {
             return Ok(());

@@ -1,6 +1,6 @@
 //! The checkpoint of a schedule.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,9 @@ pub(crate) struct LastRun {
 pub(crate) struct Progress {
     /// Due times up to this one have been queued or skipped. In Unix milliseconds.
     pub(crate) cursor: u64,
+    /// The zone's offset from UTC at the cursor, in seconds. A successor with other rules for the zone needs it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) utc_offset: Option<i32>,
     pub(crate) queue: VecDeque<Pending>,
     /// Since when the next run has not been waiting for another run. In Unix milliseconds.
     pub(crate) ready_since: u64,
@@ -60,6 +63,9 @@ pub(crate) struct Progress {
     /// The numbers of the triggers that were handled recently, newest first.
     pub(crate) triggers: VecDeque<u64>,
     pub(crate) history: History,
+    /// The outcomes of runs that have ended, and that no member's metrics include yet.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) uncounted: BTreeMap<Outcome, u64>,
 }
 
 /// A run that has no final outcome.
@@ -70,6 +76,16 @@ pub(crate) struct Pending {
     /// The number of attempts that have been used up.
     #[serde(default)]
     pub(crate) failures: u32,
+    /// How often the run has been repeated at once after an interruption.
+    #[serde(default)]
+    pub(crate) retries: u32,
+}
+
+impl Pending {
+    /// Creates a run that has had no attempt.
+    pub(crate) const fn new(run: RunRecord, origin: Origin) -> Self {
+        Self { run, origin, failures: 0, retries: 0 }
+    }
 }
 
 /// A run that returns to the queue after a delay.

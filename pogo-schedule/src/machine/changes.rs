@@ -1,6 +1,7 @@
 //! Continues from the state of another expression, as after a deploy or a rollback.
 //!
 //! A past due time is owed only if both expressions name it. The cursor never moves back, so no due time is repeated.
+//! A run that has already begun is still repeated after an interruption, because its work may be half done.
 
 use std::time::SystemTime;
 
@@ -11,7 +12,7 @@ use super::{
 use crate::{
     Missed, RunRecord,
     cron::CronSchedule,
-    record::{from_millis, to_millis},
+    record::from_millis,
     schedule::parse_identity,
     state::{Origin, Pending},
 };
@@ -24,19 +25,20 @@ impl Machine<'_> {
         let cursor = from_millis(self.progress.cursor);
         let Some(former) = parse_identity(identity) else {
             // A new job has no stored expression either.
-            self.skip_pending(|it| it.run.trigger.is_none(), CHANGED);
-            self.progress.cursor = to_millis(cursor.max(self.now.wall));
+            self.skip_pending(is_scheduled, CHANGED);
+            self.set_cursor(cursor.max(self.now.wall));
             return;
         };
 
         let cron = &self.schedule.cron;
-        let is_dropped = |it: &Pending| it.run.trigger.is_none() && !cron.names(it.run.due);
+        let is_dropped = |pending: &Pending| is_scheduled(pending) && !cron.names(pending.run.due);
         self.skip_pending(is_dropped, CHANGED);
 
         // A due time whose jitter has not passed stays ahead of the cursor, so that it does not start early.
         let until = self.due_until();
-        self.queue_owed(&common_due_times(cron, &former, cursor, until));
-        self.progress.cursor = to_millis(cursor.max(until));
+        let handled = former.handled_until(cursor, self.progress.utc_offset);
+        self.queue_owed(&common_due_times(cron, &former, handled, until));
+        self.set_cursor(cursor.max(until));
     }
 
     /// Queues the sorted due times `owed`, except those that the policy for missed runs skips.

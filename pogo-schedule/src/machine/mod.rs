@@ -6,18 +6,22 @@
 mod attempts;
 mod changes;
 mod queue;
+mod shutdown;
 mod status;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
 use pogo_core::{id::MemberName, spec::Shutdown};
 
 pub(crate) use self::{queue::is_missed, status::Status};
 use crate::{
     Outcome, RunRecord, Schedule, ScheduleState,
-    record::{from_millis, shorten, to_millis},
+    record::{shorten, to_millis},
     state::{LastRun, Origin, Pending, Progress},
 };
 
@@ -77,6 +81,8 @@ pub(crate) struct Machine<'a> {
     next_due: Option<SystemTime>,
     execution: Option<Execution>,
     is_stopping: bool,
+    /// Whether due runs wait for the successor, because the member shuts down.
+    is_deferring: bool,
     /// Whether the state has changed since the last checkpoint was taken.
     is_dirty: bool,
     /// Since when a checkpoint has been waiting for the store.
@@ -108,6 +114,7 @@ impl<'a> Machine<'a> {
             next_due: None,
             execution: None,
             is_stopping: false,
+            is_deferring: false,
             is_dirty: true,
             storing_since: None,
             obstacle: None,
@@ -117,10 +124,10 @@ impl<'a> Machine<'a> {
         };
         machine.finish(End::Interrupted(NO_RESULT.to_owned()), Vec::new());
         machine.progress.repeats.retain(|it| it.pending.failures < schedule.attempts);
-        if let Some(identity) = former {
-            machine.take_over_from(&identity);
+        match former {
+            Some(identity) => machine.take_over_from(&identity),
+            None => machine.restore_cursor(),
         }
-        machine.set_cursor(from_millis(machine.progress.cursor));
         machine.advance(now);
         machine
     }
@@ -146,6 +153,7 @@ impl<'a> Machine<'a> {
         }
         self.update_queue();
         self.queue_repeat();
+        self.end_deferral_if_late();
     }
 
     /// Returns the latest due time whose jitter has passed.
@@ -211,7 +219,7 @@ impl<'a> Machine<'a> {
 
     /// Marks the next queued run as active.
     pub(crate) fn prepare(&mut self, member: &MemberName) {
-        if self.is_stopping || self.is_active() || !self.has_due_run() {
+        if self.is_stopping || self.is_active() || !self.wants_to_start() {
             return;
         }
         let Some(mut next) = self.progress.queue.pop_front() else { return };
@@ -293,7 +301,9 @@ impl<'a> Machine<'a> {
 
     /// Records the outcome of the active run, if there is one.
     pub(crate) fn finish(&mut self, end: End, output: Vec<String>) {
-        let Some(Pending { mut run, failures, .. }) = self.progress.active.take() else { return };
+        let Some(Pending { mut run, failures, retries, .. }) = self.progress.active.take() else {
+            return;
+        };
         let execution = self.execution.take();
         let cause = execution.and_then(|it| it.stop).map(|(cause, _)| cause);
         (run.outcome, run.reason) = match (end, cause) {
@@ -310,10 +320,11 @@ impl<'a> Machine<'a> {
         let is_cut_off = run.outcome == Outcome::Interrupted && cause != Some(StopCause::Overlap);
 
         let again = RunRecord { trigger: run.trigger.clone(), ..RunRecord::new(run.due) };
-        if is_cut_off && self.schedule.retry {
-            self.progress.queue.push_front(Pending { run: again, origin: Origin::Retry, failures });
+        let again = Pending { run: again, origin: Origin::Retry, failures, retries };
+        if is_cut_off && retries < self.schedule.retries {
+            self.progress.queue.push_front(Pending { retries: retries + 1, ..again });
         } else if is_cut_off || matches!(run.outcome, Outcome::Failed | Outcome::TimedOut) {
-            self.plan_repeat(again, failures.saturating_add(1));
+            self.plan_repeat(again);
         }
 
         self.last = Some(LastRun::new(&run, is_cut_off));
@@ -321,7 +332,14 @@ impl<'a> Machine<'a> {
             self.progress.ready_since = to_millis(self.now.wall);
         }
         self.obstacle = None;
+        *self.progress.uncounted.entry(run.outcome).or_default() += 1;
         self.record(run, output);
+    }
+
+    /// Returns the outcomes that this member must add to its metrics. Any that it does not take pass to the successor.
+    pub(crate) fn take_uncounted(&mut self) -> BTreeMap<Outcome, u64> {
+        self.is_dirty |= !self.progress.uncounted.is_empty();
+        std::mem::take(&mut self.progress.uncounted)
     }
 
     fn record(&mut self, run: RunRecord, output: Vec<String>) {

@@ -11,7 +11,7 @@ use crate::{
 
 /// A run that could not start for longer than this is missed. It covers a normal failover, and the
 /// usual difference between the clocks of members.
-const LATE: Duration = Duration::from_secs(10);
+pub(super) const LATE: Duration = Duration::from_secs(10);
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// The maximum number of waiting runs. Only a store that is slower than the schedule reaches it.
 const MAX_QUEUED: usize = 20;
@@ -51,8 +51,12 @@ impl Machine<'_> {
     ///
     /// A run is queued when it is due. However, the clock can then be set back, or a successor's clock can be behind.
     pub(super) fn time_until(&self, pending: &Pending) -> Option<Duration> {
-        let time = pending.run.due.duration_since(self.now.wall).ok();
-        time.filter(|time| is_scheduled(pending) && !time.is_zero())
+        let time = pending.run.due.duration_since(self.now.wall).ok()?;
+
+        // An interrupted run may never have begun, so its repetition must not be early either. It waits only for the
+        // usual difference between clocks, because it would otherwise block the queue.
+        let waits = is_scheduled(pending) || (pending.run.trigger.is_none() && time <= LATE);
+        (waits && !time.is_zero()).then_some(time)
     }
 
     /// Returns whether the first run of the queue may start.
@@ -62,7 +66,18 @@ impl Machine<'_> {
 
     pub(super) fn set_cursor(&mut self, time: SystemTime) {
         self.progress.cursor = to_millis(time);
+        self.progress.utc_offset = self.schedule.cron.utc_offset(time);
         self.next_due = self.schedule.cron.after(time);
+    }
+
+    /// Continues from the stored cursor, which a release with other rules for the time zone may have written.
+    pub(super) fn restore_cursor(&mut self) {
+        let cron = &self.schedule.cron;
+        let cursor = from_millis(self.progress.cursor);
+        let utc_offset = self.progress.utc_offset.or_else(|| cron.utc_offset(cursor));
+
+        self.progress.utc_offset = utc_offset;
+        self.next_due = cron.after(cron.handled_until(cursor, utc_offset));
     }
 
     pub(super) fn queue_due_times(&mut self) {
@@ -161,7 +176,7 @@ impl Machine<'_> {
         if !self.is_waiting() {
             self.progress.ready_since = to_millis(self.now.wall);
         }
-        self.progress.queue.push_back(Pending { run, origin, failures: 0 });
+        self.progress.queue.push_back(Pending::new(run, origin));
         if self.schedule.overlap == Overlap::Kill {
             self.stop_run(StopCause::Overlap, "stopped because the next run was due");
         }

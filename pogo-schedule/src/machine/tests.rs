@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::*;
-use crate::{Missed, Outcome::*, Overlap};
+use crate::{Missed, Outcome::*, Overlap, record::from_millis};
 
 const DAY: u64 = 86_400;
 const MIDNIGHT: u64 = 20_000 * DAY;
@@ -103,9 +103,9 @@ fn missed_runs_are_caught_up_once_or_skipped() {
 }
 
 #[test]
-fn successor_reports_an_interrupted_run_and_repeats_it_only_with_retry() {
-    for (retry, repeated) in [(false, vec![]), (true, vec![60])] {
-        let schedule = every(60).retry(retry).missed(Missed::Skip);
+fn successor_reports_an_interrupted_run_and_repeats_it_unless_retry_is_off() {
+    for (schedule, repeated) in [(every(60).retry(false), vec![]), (every(60), vec![60])] {
+        let schedule = schedule.missed(Missed::Skip);
         let mut crashed = new(&schedule);
         crashed.start_at(60);
         let mut machine = resume(&schedule, &crashed.state(), 90);
@@ -124,6 +124,35 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
     machine.stop("drained");
     assert_eq!(machine.start_at(60), None);
     assert_eq!(resume(&schedule, &machine.state(), 61).run_all_at(61), [60]);
+}
+
+#[test]
+fn member_that_shuts_down_leaves_a_due_run_to_its_successor() {
+    for (missed, stop) in [(Missed::RunOnce, 120), (Missed::Skip, 66)] {
+        let schedule = every(60).missed(missed);
+        let mut machine = new(&schedule);
+        machine.prepare_at(60);
+        machine.defer_runs();
+        assert_eq!((60..=stop).find_map(|now| machine.start_at(now)), None);
+
+        machine.stop("drained");
+        assert_eq!(resume(&schedule, &machine.state(), stop).start_at(stop), Some(60));
+    }
+}
+
+#[test]
+fn slow_shutdown_makes_the_schedule_miss_no_run() {
+    for missed in [Missed::RunOnce, Missed::Skip] {
+        for interval in [1, 30] {
+            let schedule = every(interval).missed(missed);
+            let mut machine = new(&schedule);
+            machine.defer_runs();
+
+            let started: Vec<_> = (0..=90).flat_map(|now| machine.run_all_at(now)).collect();
+            let expected: Vec<_> = (1..=90 / interval).map(|number| number * interval).collect();
+            assert_eq!(started, expected, "{missed:?}");
+        }
+    }
 }
 
 #[test]
@@ -159,6 +188,17 @@ fn changed_schedule_keeps_a_waiting_run_only_if_it_names_its_due_time() {
 }
 
 #[test]
+fn changed_schedule_repeats_the_run_that_its_deploy_has_interrupted() {
+    let old = every(60);
+    let mut machine = new(&old);
+    machine.start_at(60);
+    machine.stop("drained");
+    machine.end_at(61, End::Stopped);
+
+    assert_eq!(resume(&every(50), &machine.state(), 62).run_all_at(62), [60]);
+}
+
+#[test]
 fn changed_schedule_repeats_nothing_on_a_member_whose_clock_is_behind() {
     let old = every(60);
     let changed = every(30);
@@ -185,7 +225,7 @@ fn changed_schedule_starts_an_owed_run_after_its_jitter() {
 #[test]
 fn stored_expression_that_cannot_be_parsed_owes_nothing_and_keeps_its_history() {
     let old = every(60);
-    let changed = every(30).retry(true);
+    let changed = every(30).retry(false);
     let mut machine = new(&old);
     machine.start_at(60);
     let mut state = machine.state();
@@ -194,6 +234,30 @@ fn stored_expression_that_cannot_be_parsed_owes_nothing_and_keeps_its_history() 
     let mut machine = resume(&changed, &state, 200);
     assert_eq!(machine.run_all_at(210), [210]);
     assert_eq!(machine.outcomes()[0], (60, Interrupted, 1));
+}
+
+#[test]
+fn nightly_job_runs_once_a_night_if_a_deploy_changes_the_rules_of_its_zone() {
+    const HOUR: u64 = 3_600;
+    let with_rules_of = |zone| {
+        let mut schedule = Schedule::lenient("0 3 * * *", Some(zone)).unwrap();
+        schedule.identity = "nightly".to_owned();
+        schedule
+    };
+    let ahead = with_rules_of("Etc/GMT-2");
+    let behind = with_rules_of("Etc/GMT-1");
+
+    let mut machine = new(&ahead);
+    assert_eq!(machine.run_all_at(HOUR), [HOUR]);
+    for now in [HOUR + 60, 12 * HOUR] {
+        let moved = resume(&behind, &machine.state(), now).state();
+        let mut successor = resume(&behind, &moved, now);
+        assert_eq!(successor.start_at(12 * HOUR), None);
+        assert_eq!(successor.run_all_at(DAY + 2 * HOUR), [DAY + 2 * HOUR]);
+    }
+
+    let mut successor = resume(&ahead, &new(&behind).state(), HOUR + 60);
+    assert_eq!(successor.run_all_at(12 * HOUR), [HOUR]);
 }
 
 #[test]
@@ -288,8 +352,9 @@ fn queued_run_waits_for_a_clock_that_is_behind() {
 
     machine.prepare_at(60);
     machine.checkpoint_stored();
+    let after_a_crash = resume(&schedule, &machine.state(), 57);
 
-    for mut machine in [machine, successor] {
+    for mut machine in [machine, successor, after_a_crash] {
         assert_eq!(machine.start_at(57), None);
         assert!(!machine.is_waiting());
         assert_eq!(machine.timeout(), Duration::from_secs(3));
@@ -304,7 +369,7 @@ fn trigger_follows_the_overlap_policy_and_is_handled_once() {
         (Overlap::Wait, vec![6], None),
         (Overlap::Kill, vec![6], Some(GRACE)),
     ] {
-        let schedule = every(60).overlap(overlap);
+        let schedule = every(60).overlap(overlap).retry(false);
         let mut machine = new(&schedule);
         machine.trigger(&[1]);
         assert_eq!(machine.start_at(0), Some(0));
@@ -333,7 +398,7 @@ fn trigger_with_overlap_kill_replaces_a_run_that_is_being_checkpointed() {
 
 #[test]
 fn trigger_that_is_still_raised_after_a_crash_or_move_has_one_outcome() {
-    let schedule = every(60);
+    let schedule = every(60).retry(false);
     let mut machine = new(&schedule);
     let unseen = machine.state();
     machine.trigger(&[1]);
@@ -382,7 +447,7 @@ fn state_of_0_1_0_is_continued() {
         json!({"schedule": "* * * * * Some(\"UTC\")", "until": due, "begun": due,
             "last": {"due": last, "began": last, "took_ms": 0, "outcome": outcome}})
     };
-    let schedule = Schedule::lenient("* * * * *", Some("UTC")).unwrap();
+    let schedule = Schedule::lenient("* * * * *", Some("UTC")).unwrap().retry(false);
     let mut machine = resume(&schedule, &old(120, 60, "ok"), 181);
     machine.start_at(181);
     assert_eq!(machine.outcomes(), [(60, Succeeded, 1), (120, Interrupted, 1), (180, Running, 1)]);
@@ -409,6 +474,7 @@ fn failing_attempts(schedule: &Schedule, seconds: u64) -> Vec<(u64, u64, u32)> {
 fn failed_run_gets_its_attempts_with_growing_delays_across_moves() {
     let expected = [(100, 100, 1), (110, 100, 2), (130, 100, 3), (200, 200, 1)];
     assert_eq!(failing_attempts(&every(100).attempts(3), 205), expected);
+    assert_eq!(failing_attempts(&every(100), 199), [(100, 100, 1)]);
     assert_eq!(failing_attempts(&every(100).retry(true), 199), [(100, 100, 1)]);
 }
 
@@ -420,12 +486,16 @@ fn waiting_attempts_are_bounded_and_delay_no_due_time() {
 }
 
 #[test]
-fn crash_uses_up_an_attempt_unless_retry_is_set() {
-    for (retry, expected) in [(false, vec![1, 2]), (true, vec![1; 4])] {
-        let schedule = every(1_000).attempts(2).retry(retry);
+fn crash_uses_up_an_attempt_only_if_no_retry_is_left() {
+    for (schedule, expected) in [
+        (every(1_000), vec![1; 4]),
+        (every(1_000).attempts(2), vec![1, 1, 1, 1, 2]),
+        (every(1_000).attempts(2).retry(false), vec![1, 2]),
+        (every(1_000).attempts(2).retry(true), vec![1; 8]),
+    ] {
         let mut state = new(&schedule).state();
         let mut attempts = Vec::new();
-        for now in [1_000, 1_100, 1_200, 1_300] {
+        for now in (1_000..1_800).step_by(100) {
             let mut machine = resume(&schedule, &state, now);
             attempts.extend(machine.start_at(now + 50).map(|_| machine.attempt()));
             state = machine.state();

@@ -12,10 +12,12 @@ use std::{
 
 use pogo_core::{
     id::ChildId,
-    node::{ChildInfo, Ending, Status},
-    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor},
-    spec::{ChildSpec, Restart, Shutdown},
+    node::{ChildInfo, Ending, Signal, Status},
+    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
+    spec::{AppStatus, ChildSpec, Restart, Shutdown},
 };
+use pogo_test_support::wait::retry;
+use serde_json::Value;
 use tokio::{
     sync::{mpsc::unbounded_channel, oneshot},
     time::timeout,
@@ -28,6 +30,7 @@ use crate::{
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(10);
 
 type Member = Supervisor<MemoryOnly>;
 
@@ -42,8 +45,11 @@ impl Child for Job {
     async fn run(&self, args: String, cx: ChildContext<ScheduleState>) -> Exit {
         let schedule = match args.as_str() {
             "stored" => Schedule::lenient("0 15 10 ? * 6L", None)?,
+            "misleading" => Schedule::lenient("*/90 * * * *", None)?,
             _ => Schedule::new("@daily")?,
         };
+        // An interruption is then the final outcome of a run.
+        let schedule = schedule.retry(false);
         schedule.clock(|| from_millis(1_000_000)).run(&cx, |run| work(&args, run)).await
     }
 }
@@ -107,6 +113,53 @@ async fn failure_of_a_triggered_run_stays_visible_across_a_move() {
 }
 
 #[tokio::test]
+async fn run_that_is_requested_during_a_shutdown_starts_on_the_next_member() {
+    let first = join("shutdown", "first", 1).await;
+    let client = join("shutdown", "client", 0).await;
+    internal::begin_shutdown(&first);
+    let id = start(&client, "works", Restart::Permanent).await;
+    wait_until(&client, &id, |child| child.app_status.is_some()).await;
+
+    // The clock of the job stands still, so only the stored queue shows that the trigger has arrived.
+    let _raised = internal::raise(&client, Signal { child: id.clone(), number: 1 });
+    let outcome = async || history(&client, &id).await.unwrap().runs.first().map(|run| run.outcome);
+    let stored = retry(POLL, WITHIN, async || outcome().await.ok_or("no run")).await;
+    assert_eq!(stored.unwrap(), Outcome::Delayed);
+
+    first.leave().await;
+    let _second = join("shutdown", "second", 1).await;
+    let has_succeeded =
+        async || outcome().await.filter(|found| *found == Outcome::Succeeded).ok_or("no success");
+    retry(POLL, WITHIN, has_succeeded).await.unwrap();
+    assert_eq!(history(&client, &id).await.unwrap().runs[0].member, "second".parse().ok());
+}
+
+#[tokio::test]
+async fn run_that_a_drain_interrupts_is_counted_by_the_member_that_stays() {
+    let first = join("count", "first", 1).await;
+    let spec = ChildSpec::new::<Job>("long", &"cleans up".to_owned()).unwrap();
+    let id = spec.id.clone();
+    first.start_child(spec.shutdown(Shutdown::Grace(WITHIN))).await.unwrap();
+    trigger(&first, &id).await.unwrap();
+    let is_running =
+        |status: AppStatus| status.decode::<Value>().unwrap().get("running_since").is_some();
+    wait_until(&first, &id, |child| child.app_status.is_some_and(is_running)).await;
+
+    let second = join("count", "second", 1).await;
+    first.leave().within(POLL).await;
+
+    let is_counted = async || {
+        let page = second.metrics().await.unwrap().to_string();
+        if page.contains("pogo_schedule_runs_total{outcome=\"interrupted\"} 1\n") {
+            Ok(())
+        } else {
+            Err(page)
+        }
+    };
+    retry(POLL, WITHIN, is_counted).await.unwrap();
+}
+
+#[tokio::test]
 async fn paused_job_shows_its_history_and_refuses_triggers() {
     let member = join("pause", "a", 1).await;
     let id = start(&member, "hangs", Restart::Permanent).await;
@@ -136,15 +189,18 @@ async fn run_survives_a_changed_grace_period_and_then_gets_it() {
 }
 
 #[tokio::test]
-async fn ambiguous_schedule_is_refused_unless_it_is_already_stored() {
-    assert!(Schedule::new("0 15 10 ? * 6L").unwrap_err().to_string().contains("FRIL"));
+async fn refused_expression_that_is_already_stored_runs_and_is_reported() {
     let member = join("stored", "a", 1).await;
-    let id = start(&member, "stored", Restart::Permanent).await;
-    wait_until(&member, &id, |it| it.unhealthy.is_some_and(|it| it.contains("Quartz"))).await;
-    assert_eq!(
-        trigger(&member, &id).await.unwrap().wait().await.unwrap().outcome,
-        Outcome::Succeeded
-    );
+    for (behaviour, said) in [("stored", "Quartz"), ("misleading", "90 minutes")] {
+        let id = start(&member, behaviour, Restart::Permanent).await;
+        wait_until(&member, &id, |child| {
+            child.unhealthy.is_some_and(|reason| reason.contains(said))
+        })
+        .await;
+
+        let run = trigger(&member, &id).await.unwrap().wait().await.unwrap();
+        assert_eq!(run.outcome, Outcome::Succeeded);
+    }
 }
 
 #[tokio::test]
