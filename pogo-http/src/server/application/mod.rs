@@ -150,6 +150,7 @@ impl Serving {
 
         let shutdown = async {
             shutdown_requested.await?;
+            internal::begin_shutdown(&self.member);
             tracing::info!(target: LOG, "shutting down the HTTP server");
 
             stage.send_replace(Stage::Unready);
