@@ -20,8 +20,8 @@ pub(super) struct Journal {
     pub(super) last_active: Option<&'static str>,
     pub(super) acknowledged: BTreeSet<u32>,
     pub(super) refused: BTreeSet<u32>,
-    /// The due times whose first attempt has begun.
-    pub(super) attempted: BTreeSet<SystemTime>,
+    /// How often the first attempt of each due time has begun.
+    pub(super) attempted: BTreeMap<SystemTime, u32>,
     /// The due times of the runs that have succeeded.
     pub(super) completed: BTreeSet<SystemTime>,
     /// The calls to each entity, without the refused ones.

@@ -40,6 +40,8 @@ pub(super) struct Plan {
     pub(super) is_strict: bool,
     /// The number of attempts of each scheduled run.
     pub(super) attempts: u32,
+    /// Whether an interrupted run is repeated, as it is by default.
+    pub(super) repeats_runs: bool,
     pub(super) mistake: Option<Mistake>,
 }
 
@@ -53,7 +55,15 @@ impl Plan {
             _ => Faults::DataLossWithoutExits,
         };
         let attempts = if seed.is_multiple_of(3) { 3 } else { 1 };
-        Self { seed, faults, is_strict: seed.is_multiple_of(5), attempts, mistake: None }
+        let repeats_runs = seed % 7 > 2;
+        Self {
+            seed,
+            faults,
+            is_strict: seed.is_multiple_of(5),
+            attempts,
+            repeats_runs,
+            mistake: None,
+        }
     }
 
     /// Injects the faults, and then ends all of them.

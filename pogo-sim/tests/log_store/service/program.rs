@@ -102,11 +102,14 @@ impl Service {
     fn builder(self: &Arc<Self>, machine: &Arc<Machine>) -> Builder<MemoryOnly> {
         let app = App { service: Arc::clone(self), machine: Arc::clone(machine) };
         let [ledger, digest, query, feed] = [(); 4].map(|()| app.clone());
-        let schedule = Schedule::new(&format!("@every {JOB_INTERVAL:?}")).unwrap();
+        let mut schedule = Schedule::new(&format!("@every {JOB_INTERVAL:?}")).unwrap();
+        if !self.plan.repeats_runs {
+            schedule = schedule.retry(false);
+        }
 
         let mut builder = Supervisor::builder(SCOPE)
             .singleton(SINGLETON, move |cx| ledger.clone().append(cx))
-            .cron(JOB, schedule.retry(false).attempts(self.plan.attempts), move |run| {
+            .cron(JOB, schedule.attempts(self.plan.attempts), move |run| {
                 digest.clone().send_digest(run)
             })
             .tasks_from(
@@ -173,8 +176,8 @@ impl App {
         }
     }
 
-    /// "`cron` calls a function once for each due time, on one member of the cluster." With `retry(false)`, no first attempt is
-    /// repeated. It "is never early, by the wall clock of the job's member".
+    /// "`cron` calls a function once for each due time, on one member of the cluster." An interrupted attempt is repeated at most
+    /// three times, and never with `retry(false)`. The first one "is never early, by the wall clock of the job's member".
     async fn send_digest(self, run: Run) {
         let running = self.start(JOB, run.token());
         let due = run.due();
@@ -184,8 +187,11 @@ impl App {
         if run.attempt() == 1 {
             let may_repeat = self.service.has_lost_data();
             let mut journal = self.service.journal();
-            let is_first = journal.attempted.insert(due);
-            journal.require(is_first || may_repeat, || format!("P5: {due:?} runs twice"));
+            let count = *journal.attempted.entry(due).and_modify(|count| *count += 1).or_insert(1);
+            let limit = if self.service.plan.repeats_runs { 4 } else { 1 };
+            journal.require(count <= limit || may_repeat, || {
+                format!("P5: {due:?} runs {count} times")
+            });
             journal.require(due <= clock, || format!("P5: {due:?} runs at {clock:?}"));
         }
 

@@ -133,8 +133,12 @@ fn check_progress(cluster: &mut Cluster) -> Result<(), String> {
     let next = UNIX_EPOCH + now + JOB_INTERVAL
         - Duration::from_secs(now.as_secs() % JOB_INTERVAL.as_secs());
     let is_faultless = cluster.service.plan.faults == Faults::None;
-    let first =
-        journal.attempted.first().filter(|_| is_faultless).map_or(next, |first| next.min(*first));
+    let first = journal
+        .attempted
+        .keys()
+        .next()
+        .filter(|_| is_faultless)
+        .map_or(next, |first| next.min(*first));
 
     let dues = (0..).map(|number| first + JOB_INTERVAL * number);
     let missed = dues
