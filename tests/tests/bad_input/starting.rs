@@ -64,7 +64,7 @@ async fn invalid_settings_are_rejected_before_joining() {
     let a = cluster.member("a").await;
     let before = cluster_state(&a).await;
     let mut events = listen(&a).await;
-    rejects_invalid_strings(&cluster).await;
+    Box::pin(rejects_invalid_strings(&cluster)).await;
     refuses_values(&cluster).await;
 
     // None of the rejected supervisors joined or stored a child.
