@@ -24,7 +24,7 @@ use tokio::{
 use crate::{
     altered_backend::AlteredBackend,
     cluster::{Builder, Cluster, Count, Supervisor, WITHIN, alone, child, eventually, id, ready},
-    logging::lines,
+    logging::{lines, listen},
 };
 
 /// Counts the copies of a task that never ends by itself.
@@ -62,6 +62,7 @@ fn on_store() -> impl Fn(&str) -> Builder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spawned_tasks_of_jobs_end_before_their_successors_start() {
+    listen();
     let builder = on_store();
     let copies = [(); 3].map(|()| Copies::default());
     let member = |name| {

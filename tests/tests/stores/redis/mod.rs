@@ -31,7 +31,7 @@ use pogo_membership_redis::{RedisConfig, RedisMembership, Servers};
 pub(crate) use self::faults::claim;
 use crate::{
     etcd::Identity,
-    members::TTL,
+    members::{TTL, WITHIN},
     proxy::{Proxy, Route},
     server_host::{Engine, Machine, Ports, Subnet, Targets, Traffic},
     wait::eventually,
@@ -100,6 +100,13 @@ impl RedisServer {
         let [host, port] = primary.host_and_port().await;
         replica.admin(&["replicaof", &host, &port]).await;
         sentinel::wait_for_replication(&replica).await;
+
+        // The primary can list the replica as online later than the replica reports its connection.
+        eventually("the primary counts the replica", WITHIN, || async {
+            let info = primary.admin(&["info", "replication"]).await;
+            if info.contains("state=online") { Ok(()) } else { Err(info) }
+        })
+        .await;
         (primary, replica)
     }
 
