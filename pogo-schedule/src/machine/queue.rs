@@ -12,6 +12,8 @@ use crate::{
 /// A run that could not start for longer than this is missed. It covers a normal failover, and the
 /// usual difference between the clocks of members.
 pub(super) const LATE: Duration = Duration::from_secs(10);
+/// The longest time for which a repeated run waits for its due time. A larger difference means that an earlier clock was wrong.
+const MAX_CLOCK_WAIT: Duration = Duration::from_mins(10);
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// The maximum number of waiting runs. Only a store that is slower than the schedule reaches it.
 const MAX_QUEUED: usize = 20;
@@ -53,9 +55,10 @@ impl Machine<'_> {
     pub(super) fn time_until(&self, pending: &Pending) -> Option<Duration> {
         let time = pending.run.due.duration_since(self.now.wall).ok()?;
 
-        // An interrupted run may never have begun, so its repetition must not be early either. It waits only for the
-        // usual difference between clocks, because it would otherwise block the queue.
-        let waits = is_scheduled(pending) || (pending.run.trigger.is_none() && time <= LATE);
+        // An interrupted run may never have begun, so its repetition must not be early either. Its wait has a
+        // bound, because it blocks the queue.
+        let waits =
+            is_scheduled(pending) || (pending.run.trigger.is_none() && time <= MAX_CLOCK_WAIT);
         (waits && !time.is_zero()).then_some(time)
     }
 

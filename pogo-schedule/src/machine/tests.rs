@@ -363,6 +363,21 @@ fn queued_run_waits_for_a_clock_that_is_behind() {
 }
 
 #[test]
+fn repeated_run_waits_at_most_ten_minutes_for_a_clock_that_is_behind() {
+    let schedule = every(3_600);
+    let mut machine = new(&schedule);
+    machine.prepare_at(3_600);
+    machine.checkpoint_stored();
+
+    let mut successor = resume(&schedule, &machine.state(), 3_000);
+    assert_eq!(successor.start_at(3_000), None);
+    assert_eq!(successor.run_all_at(3_600), [3_600]);
+
+    let mut successor = resume(&schedule, &machine.state(), 2_999);
+    assert_eq!(successor.start_at(2_999), Some(3_600));
+}
+
+#[test]
 fn trigger_follows_the_overlap_policy_and_is_handled_once() {
     for (overlap, runs, grace) in [
         (Overlap::Skip, vec![], None),
