@@ -203,7 +203,8 @@ fn deploy_rolls_back_from_memory_if_it_cannot_be_recorded() {
 fn deploy_that_is_too_large_to_record_hides_the_earlier_ones() {
     let cluster = Cluster::start(1);
     cluster.expect(0, &idle("small", 1, 1), &[]);
-    let large = json!({"id": "large", "kind": "idle", "replicas": 10_001, "require": {"zone": "none"}, "colocate": "large"});
+    let large =
+        json!({"id": "large", "kind": "idle", "replicas": 10_001, "require": {"zone": "none"}});
     assert!(cluster.expect(0, &large, &[]).contains("the deploy is not recorded"));
     assert!(expect(&cluster.agents[0], 1, "rollback").contains("too large"));
 }
