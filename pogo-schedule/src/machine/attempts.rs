@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::Machine;
+use super::{
+    Machine,
+    queue::{LATE, repeats_first_attempt},
+};
 use crate::{
     RunRecord, Schedule,
     record::{from_millis, to_millis},
@@ -31,11 +34,28 @@ impl Machine<'_> {
         let run = RunRecord { delayed: reason.clone(), reason, ..pending.run };
         let pending = Pending { run, failures, ..pending };
         let at = to_millis(self.now.wall + delay(self.schedule, failures));
+        self.add_repeat(Repeat { pending, at });
+    }
 
+    /// Lets repeated runs wait for their due times outside the queue if the clock is far behind, so that they block no other run.
+    pub(super) fn postpone_early_repeats(&mut self) {
+        let limit = self.now.wall + LATE;
+        let is_early =
+            |pending: &Pending| repeats_first_attempt(pending) && pending.run.due > limit;
+
+        while let Some(index) = self.progress.queue.iter().position(is_early)
+            && let Some(pending) = self.progress.queue.remove(index)
+        {
+            self.add_repeat(Repeat { at: to_millis(pending.run.due), pending });
+            self.is_dirty = true;
+        }
+    }
+
+    fn add_repeat(&mut self, repeat: Repeat) {
         if self.progress.repeats.len() >= MAX_REPEATS {
             self.progress.repeats.pop_front();
         }
-        self.progress.repeats.push_back(Repeat { pending, at });
+        self.progress.repeats.push_back(repeat);
     }
 
     /// Queues one run whose delay has ended. All other runs take precedence.
@@ -43,7 +63,9 @@ impl Machine<'_> {
         let now = self.now.wall;
         for Repeat { pending, at } in &mut self.progress.repeats {
             // The clock may have been set back.
-            *at = to_millis(now + delay(self.schedule, pending.failures)).min(*at);
+            if !repeats_first_attempt(pending) {
+                *at = to_millis(now + delay(self.schedule, pending.failures)).min(*at);
+            }
         }
 
         if self.next_repeat().is_some_and(|at| at <= now) {

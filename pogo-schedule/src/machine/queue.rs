@@ -12,8 +12,6 @@ use crate::{
 /// A run that could not start for longer than this is missed. It covers a normal failover, and the
 /// usual difference between the clocks of members.
 pub(super) const LATE: Duration = Duration::from_secs(10);
-/// The longest time for which a repeated run waits for its due time. A larger difference means that an earlier clock was wrong.
-const MAX_CLOCK_WAIT: Duration = Duration::from_mins(10);
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 /// The maximum number of waiting runs. Only a store that is slower than the schedule reaches it.
 const MAX_QUEUED: usize = 20;
@@ -40,6 +38,7 @@ impl Machine<'_> {
         if self.progress.active.as_ref().is_some_and(|pending| self.time_until(pending).is_some()) {
             self.unprepare();
         }
+        self.postpone_early_repeats();
         if self.execution.is_some() {
             self.apply_overlap_policy();
         } else if self.apply_missed_policy() || !self.is_waiting() {
@@ -55,10 +54,7 @@ impl Machine<'_> {
     pub(super) fn time_until(&self, pending: &Pending) -> Option<Duration> {
         let time = pending.run.due.duration_since(self.now.wall).ok()?;
 
-        // An interrupted run may never have begun, so its repetition must not be early either. Its wait has a
-        // bound, because it blocks the queue.
-        let waits =
-            is_scheduled(pending) || (pending.run.trigger.is_none() && time <= MAX_CLOCK_WAIT);
+        let waits = is_scheduled(pending) || repeats_first_attempt(pending);
         (waits && !time.is_zero()).then_some(time)
     }
 
@@ -271,6 +267,13 @@ impl Machine<'_> {
 /// Returns whether the policy for missed runs applies. Triggered and repeated runs are never missed.
 pub(super) const fn is_scheduled(pending: &Pending) -> bool {
     matches!(pending.origin, Origin::Due | Origin::Overlap)
+}
+
+/// Returns whether the run repeats the first attempt at a due time. That attempt may never have begun, so this one must not be early.
+pub(super) const fn repeats_first_attempt(pending: &Pending) -> bool {
+    matches!(pending.origin, Origin::Retry)
+        && pending.run.trigger.is_none()
+        && pending.failures == 0
 }
 
 /// Returns whether the policy for missed runs is the cause of a skipped run.

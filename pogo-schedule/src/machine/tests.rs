@@ -363,18 +363,19 @@ fn queued_run_waits_for_a_clock_that_is_behind() {
 }
 
 #[test]
-fn repeated_run_waits_at_most_ten_minutes_for_a_clock_that_is_behind() {
-    let schedule = every(3_600);
+fn repeated_run_waits_for_a_clock_that_is_far_behind_and_blocks_no_other() {
+    let schedule = every(60);
     let mut machine = new(&schedule);
-    machine.prepare_at(3_600);
+    machine.run_all_at(60);
+    machine.run_all_at(120);
+    machine.prepare_at(180);
     machine.checkpoint_stored();
 
-    let mut successor = resume(&schedule, &machine.state(), 3_000);
-    assert_eq!(successor.start_at(3_000), None);
-    assert_eq!(successor.run_all_at(3_600), [3_600]);
-
-    let mut successor = resume(&schedule, &machine.state(), 2_999);
-    assert_eq!(successor.start_at(2_999), Some(3_600));
+    let mut successor = resume(&schedule, &machine.state(), 130);
+    assert_eq!(successor.start_at(130), None);
+    successor.trigger(&[1]);
+    assert_eq!(successor.run_all_at(140).len(), 1);
+    assert_eq!(successor.run_all_at(180), [180]);
 }
 
 #[test]
