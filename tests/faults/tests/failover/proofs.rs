@@ -47,6 +47,7 @@ impl Service<'_> {
 }
 
 #[test]
+#[expect(clippy::redundant_closure_for_method_calls, reason = "the method fits only one lifetime")]
 fn transparent_proxy_that_dies_proves_nothing() {
     run(Backend::Redis, DEFAULTS, 12, first_seed(), |service| service.kill_transparent_proxy());
 }
