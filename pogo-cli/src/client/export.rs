@@ -110,13 +110,20 @@ async fn copy(
         let frame = frame.and_then(Result::ok).ok_or("the connection to the agent has closed")?;
 
         let data = frame.into_data().unwrap_or_default();
-        for piece in data.split_inclusive(|byte| *byte == b'\n') {
+        let mut output = String::new();
+        let handled = data.split_inclusive(|byte| *byte == b'\n').try_for_each(|piece| {
             line.extend_from_slice(piece);
             if line.ends_with(b"\n") {
-                progress.handle(client, &line)?;
+                progress.handle(client, &line, &mut output)?;
                 line.clear();
             }
-        }
+            Ok::<_, String>(())
+        });
+
+        // A write for each line would take most of the time. The lines before an error are printed too.
+        print_to_reader(&output)
+            .map_err(|error| format!("cannot write to standard output: {error}"))?;
+        handled?;
 
         if shown.elapsed() >= PROGRESS_INTERVAL {
             shown = Instant::now();
@@ -127,11 +134,10 @@ async fn copy(
 }
 
 impl Progress {
-    fn handle(&mut self, client: &Client, line: &[u8]) -> Result<(), String> {
+    fn handle(&mut self, client: &Client, line: &[u8], output: &mut String) -> Result<(), String> {
         match client.agent.read(line).map_err(|error| error.to_string())? {
             Line { name: Some(_), error: None, .. } => {
-                print_to_reader(&printable_json(&String::from_utf8_lossy(line)))
-                    .map_err(|error| format!("cannot write to standard output: {error}"))?;
+                output.push_str(&printable_json(&String::from_utf8_lossy(line)));
                 self.exported += 1;
             }
             Line { name: Some(_), error: Some(error), .. } => {
