@@ -1,18 +1,16 @@
-//! Translates the history of a child for Porcupine, which searches for a linearization.
+//! Translates the history of a child for the search for a linearization.
 //!
 //! The sequential model is a set of writes. All attempts of a write form one operation, and each rejection is another.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
-
-use porcupine_rs::Operation;
 
 use super::{
     Model,
     checker::{History, Outcome, Read, Write},
+    orders::{Operation, has_order},
 };
 
 /// The limit of one search. Unlike a timeout, it gives the same verdict on every machine.
@@ -51,7 +49,6 @@ struct Step<'a> {
     model: &'a Model,
     /// Whether the child had no writes besides those of the sequential model.
     is_state_known: bool,
-    steps: &'a AtomicU32,
 }
 
 impl Step<'_> {
@@ -90,23 +87,6 @@ impl Step<'_> {
     }
 }
 
-impl porcupine_rs::Model for Step<'_> {
-    type State = State;
-    type Op = Self;
-    type Metadata = ();
-
-    fn init() -> State {
-        State::default()
-    }
-
-    fn step(state: &State, op: &Self) -> (bool, State) {
-        // Once every step fails, the search unwinds.
-        let may_continue = op.steps.fetch_add(1, Ordering::Relaxed) < MAX_STEPS;
-        let next = op.apply(state).filter(|_| may_continue);
-        (next.is_some(), next.unwrap_or_default())
-    }
-}
-
 pub(super) struct Search<'a> {
     pub(super) model: &'a Model,
     pub(super) history: &'a History,
@@ -133,25 +113,15 @@ impl Search<'_> {
         // If the state only grows, a later read proves that the omitted writes were absent.
         let last_proof = reads.iter().map(|it| it.began).max().filter(|_| only_grows);
         let known_until = first_omitted.max(last_proof.unwrap_or_default());
-        let steps = AtomicU32::new(0);
-        let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
         let operations = actions.into_iter().map(|(began, ended, action)| {
             let is_state_known = ended < known_until && self.model.lifetime.is_none();
-            Operation::<Step<'_>> {
-                client_id: None,
-                call_time: nanos(began),
-                return_time: nanos(ended),
-                op: Step { action, model: self.model, is_state_known, steps: &steps },
-                metadata: None,
-            }
+            Operation { began, ended, action: Step { action, model: self.model, is_state_known } }
         });
-        let operations: Vec<_> = operations.collect();
-        if operations.is_empty() || porcupine_rs::check_operations(&operations) {
-            Verdict::Linearizable
-        } else if steps.load(Ordering::Relaxed) > MAX_STEPS {
-            Verdict::Undecided
-        } else {
-            Verdict::Violated(until)
+
+        match has_order(operations.collect(), MAX_STEPS, Step::apply) {
+            Some(true) => Verdict::Linearizable,
+            Some(false) => Verdict::Violated(until),
+            None => Verdict::Undecided,
         }
     }
 

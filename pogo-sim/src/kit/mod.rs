@@ -52,6 +52,7 @@ mod fatal_inputs;
 mod fault_run;
 mod fault_test;
 mod linearizability;
+mod orders;
 mod states;
 #[cfg(test)]
 mod tests;
