@@ -17,6 +17,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             println!("released {service}");
             Ok(())
         })
+        .exclusivity(Exclusivity::Available) // each side of a partition keeps monitoring
         .start()
         .await?;
 

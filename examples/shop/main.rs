@@ -44,7 +44,6 @@ async fn main() -> Exit {
     let member = Supervisor::builder("shop")
         .backend(backend)
         .tasks_from("rate", Duration::from_secs(5), load_currencies, follow_rate)
-        .configure("rate", |spec| spec.exclusivity(Exclusivity::Singleton))
         .cron("report", Schedule::new("0 3 * * *")?.attempts(3), write_report)
         .kind(order::Order::kind(pool))
         .start()

@@ -1,27 +1,9 @@
 //! What the service needs from its database.
 
-use std::fmt;
-
 use pogo::{ChildContext, ChildError};
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(crate) type Result<T> = std::result::Result<T, ChildError>;
-
-/// A row of the list of tenants. Only the name becomes the worker's argument, so a new cost restarts nothing.
-#[derive(Serialize)]
-#[serde(transparent)]
-pub(crate) struct Tenant {
-    pub(crate) name: String,
-    /// The tenant's size, relative to the others.
-    #[serde(skip)]
-    pub(crate) cost: u16,
-}
-
-impl fmt::Display for Tenant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
 
 /// This trait only lets the example run without a server too. Your service can use its pool directly.
 pub(crate) trait Database: Clone + Send + Sync + 'static {
@@ -30,7 +12,11 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
     /// The right to process one tenant's events.
     type Subscription: Send + Sync;
 
-    fn tenants(self) -> impl Future<Output = Result<Vec<Tenant>>> + Send;
+    /// Returns each tenant's name with its size, relative to the others.
+    fn tenants(self) -> impl Future<Output = Result<Vec<(String, u16)>>> + Send;
+
+    /// Returns the tenants that get a digest, each with its cron expression.
+    fn digests(self) -> impl Future<Output = Result<Vec<(String, String)>>> + Send;
 
     /// Returns a tenant's setting: the most events to process at once.
     fn batch(&self, tenant: &str) -> impl Future<Output = Result<i64>> + Send;

@@ -1,12 +1,12 @@
 //! Replaces the database if there is no server. The tenants are in `tenants.json`, and each offset is a checkpoint.
 
-use std::{fs::File, path::PathBuf};
+use std::{collections::BTreeMap, fs::File, path::PathBuf};
 
-use pogo::ChildContext;
+use pogo::{ChildContext, CustomerError};
 use serde::{Deserialize, Serialize};
 use tokio::fs;
 
-use crate::database::{Database, Result, Tenant};
+use crate::database::{Database, Result};
 
 #[derive(Clone)]
 pub(crate) struct Files {
@@ -17,6 +17,11 @@ pub(crate) struct Files {
 struct TenantList {
     tenants: Vec<String>,
     batch: Option<i64>,
+    #[serde(default)]
+    digests: BTreeMap<String, String>,
+    /// Stands for the tenants whose own systems refuse the worker.
+    #[serde(default)]
+    revoked: Vec<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -51,9 +56,13 @@ impl Database for Files {
     type State = Progress;
     type Subscription = Subscription;
 
-    async fn tenants(self) -> Result<Vec<Tenant>> {
+    async fn tenants(self) -> Result<Vec<(String, u16)>> {
         let names = self.read().await?.tenants;
-        Ok(names.into_iter().map(|name| Tenant { name, cost: 1 }).collect())
+        Ok(names.into_iter().map(|name| (name, 1)).collect())
+    }
+
+    async fn digests(self) -> Result<Vec<(String, String)>> {
+        Ok(self.read().await?.digests.into_iter().collect())
     }
 
     async fn batch(&self, _tenant: &str) -> Result<i64> {
@@ -65,6 +74,10 @@ impl Database for Files {
         tenant: &str,
         cx: &ChildContext<Progress>,
     ) -> Result<(Subscription, i64)> {
+        if self.read().await.is_ok_and(|list| list.revoked.iter().any(|name| name == tenant)) {
+            return Err(CustomerError::new("401 Unauthorized").into());
+        }
+
         // If a release cannot decode the state, this error returns the worker to an older member.
         let Progress { offset } = cx.inherited()?.unwrap_or_default();
 

@@ -1,5 +1,5 @@
 //! An axum service that runs one worker for each tenant in PostgreSQL, and never two, on any backend. It also has a
-//! singleton, a scheduled job and a sharded entity.
+//! singleton, a schedule for each tenant, a nightly job and a sharded entity.
 //!
 //! ```text
 //! DB=postgres://shop@127.0.0.1/shop
@@ -25,6 +25,8 @@ mod files;
 mod jobs;
 mod postgres;
 mod service;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 #[tokio::main]

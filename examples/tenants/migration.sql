@@ -25,3 +25,9 @@ CREATE TABLE IF NOT EXISTS offsets (
     position bigint NOT NULL DEFAULT 0,
     total bigint NOT NULL DEFAULT 0
 );
+
+-- The tenants that get a digest, each with its own cron expression.
+CREATE TABLE IF NOT EXISTS digests (
+    tenant text PRIMARY KEY,
+    schedule text NOT NULL
+);

@@ -3,7 +3,7 @@
 use pogo::prelude::*;
 use sqlx::{PgPool, query, query_as, query_scalar, raw_sql};
 
-use crate::database::{Database, Result, Tenant};
+use crate::database::{Database, Result};
 
 /// Fences all earlier workers. A restart on the same member can keep its token, so an equal one is accepted.
 const SUBSCRIBE: &str = "
@@ -34,13 +34,14 @@ impl Database for PgPool {
     type State = ();
     type Subscription = Subscription;
 
-    async fn tenants(self) -> Result<Vec<Tenant>> {
+    async fn tenants(self) -> Result<Vec<(String, u16)>> {
         let rows: Vec<(String, i16)> =
             query_as("SELECT name, cost FROM tenants").fetch_all(&self).await?;
-        Ok(rows
-            .into_iter()
-            .map(|(name, cost)| Tenant { name, cost: cost.unsigned_abs() })
-            .collect())
+        Ok(rows.into_iter().map(|(name, cost)| (name, cost.unsigned_abs())).collect())
+    }
+
+    async fn digests(self) -> Result<Vec<(String, String)>> {
+        Ok(query_as("SELECT tenant, schedule FROM digests").fetch_all(&self).await?)
     }
 
     async fn batch(&self, tenant: &str) -> Result<i64> {

@@ -3,6 +3,7 @@
 const FIRST_JOB: &str = include_str!("../../docs/guide/first-job.md");
 const JOBS: &str = include_str!("../../docs/guide/jobs.md");
 const SERVICE: &str = include_str!("../../docs/guide/service.md");
+const CUSTOMERS: &str = include_str!("../../docs/guide/customers.md");
 const DEPLOYING: &str = include_str!("../../docs/guide/deploying.md");
 
 /// Returns the code blocks of `page` that are in `language`.
@@ -52,6 +53,14 @@ fn service_shows_every_file_of_the_shop() {
 
     assert_eq!(blocks(SERVICE, "rust"), files.map(without_header));
     assert_eq!(blocks(SERVICE, "sql"), [include_str!("../shop/migration.sql")]);
+}
+
+#[test]
+fn chapter_on_customers_shows_its_whole_example() {
+    assert_eq!(
+        blocks(CUSTOMERS, "rust").join("\n"),
+        without_header(include_str!("../customers.rs"))
+    );
 }
 
 #[test]

@@ -2,7 +2,12 @@
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
+#[path = "../tenants/cart.rs"]
+mod cart;
 mod conformance;
+#[path = "../customers.rs"]
+#[expect(dead_code, reason = "the test does not call `main`")]
+mod customers;
 #[path = "../tenants/database.rs"]
 mod database;
 #[path = "../webhooks/endpoint.rs"]
@@ -10,9 +15,16 @@ mod endpoint;
 #[path = "../tenants/files.rs"]
 mod files;
 mod guide;
+#[path = "../tenants/jobs.rs"]
+mod jobs;
 #[path = "../shop/order.rs"]
 #[expect(clippy::unused_async, reason = "an effect must be async")]
 mod order;
+#[path = "../tenants/service.rs"]
+#[expect(dead_code, reason = "the tests do not serve HTTP")]
+mod service;
+#[path = "../tenants/tests.rs"]
+mod tenants;
 mod tutorial;
 #[path = "../tenants/worker.rs"]
 mod worker;

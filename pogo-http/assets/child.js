@@ -154,6 +154,7 @@ export class ChildPage {
       "Endpoint": child.endpoint,
       "Waiting for": child.waits_for,
       "Last exit": child.status.last,
+      "Last failure": child.last_failure && describeFailure(child.last_failure),
       "Labels": labels(child.labels),
       "Fencing token": child.token,
       "Generation": child.generation,
@@ -243,4 +244,12 @@ export class ChildPage {
     line.append(printableLines(text));
     return line;
   }
+}
+
+/**
+ * @param {{ reason: string, at_ms: number, is_customers: boolean }} failure
+ * @returns {string}
+ */
+function describeFailure({ reason, at_ms, is_customers }) {
+  return `${reason} (${dateTime(new Date(Number(at_ms)))}${is_customers ? ", caused by the customer" : ""})`;
 }

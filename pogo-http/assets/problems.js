@@ -161,20 +161,21 @@ export class Problems {
   entry(batch) {
     const [child] = batch;
     const member = this.model.memberOf(child);
-    const where = batch.length > 1 ? `and ${count(batch.length - 1, "other replica")}` : member && `on ${member}`;
+    const others = child.group ? count(batch.length - 1, "other replica") : count(batch.length - 1, "other child", "other children");
+    const where = batch.length > 1 ? `and ${others}` : member && `on ${member}`;
     return { name: child.id, id: child.id, status: STATES[child.status].name, where, reason: withLocalTime(child.note) };
   }
 }
 
 /**
- * Returns the children with problems, pending ones last. Replicas with the same problem share a batch.
+ * Returns the children with problems, pending ones last. Those of one kind or replica group with the same problem share a batch.
  * @param {Child[]} children
  * @returns {Child[][]}
  */
 function batched(children) {
   const batches = Map.groupBy(
     children.filter((child) => child.problem),
-    (child) => (child.group ? `${child.group}\n${child.status}\n${child.note}` : child),
+    (child) => JSON.stringify([child.group, child.kind, child.status, child.note]),
   );
   return [...batches.values()].sort((a, b) => Number(a[0].member < 0) - Number(b[0].member < 0));
 }

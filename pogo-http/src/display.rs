@@ -98,7 +98,15 @@ pub fn note(child: &ChildInfo) -> String {
     };
     let waits = child.waits_for.clone();
     let found = child.app_status.as_ref().map(app_status);
-    if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
+    let failure = || child.last_failure.as_ref().map(|it| format!("last failure: {}", it.reason));
+    if last.is_empty() { waits.or(found).or_else(failure).unwrap_or_default() } else { last }
+}
+
+/// Formats a time in milliseconds since the Unix epoch as RFC 3339 in UTC. Returns `None` after the year 9999.
+pub fn unix_millis(millis: u64) -> Option<String> {
+    const YEAR_10000: u64 = 253_402_300_800_000;
+    let time = || SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
+    (millis < YEAR_10000).then(|| humantime::format_rfc3339_seconds(time()).to_string())
 }
 
 /// Formats a time as RFC 3339 in UTC, with millisecond precision.

@@ -81,6 +81,9 @@ pub struct Problem {
     pub status: String,
     /// A human-readable explanation.
     pub reason: String,
+    /// The time of the child's last failure, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_at_ms: Option<u64>,
 }
 
 impl Problem {
@@ -93,7 +96,7 @@ impl Problem {
     pub(super) fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
         let member = Some(name.clone());
         let status = status.to_owned();
-        Self { child: None, member, status, reason: reason.into() }
+        Self { child: None, member, status, reason: reason.into(), failed_at_ms: None }
     }
 
     pub(super) fn of_child(child: &ChildInfo) -> Option<Self> {
@@ -104,26 +107,39 @@ impl Problem {
             member: child.member.clone(),
             status,
             reason,
+            failed_at_ms: child.last_failure.as_ref().map(|failure| failure.at_ms),
         })
     }
 
     pub(super) fn of_service(name: &str, status: &str, reason: &str) -> Self {
         let status = status.to_owned();
         let reason = reason.to_owned();
-        Self { child: Some(name.to_owned()), member: None, status, reason }
+        Self { child: Some(name.to_owned()), member: None, status, reason, failed_at_ms: None }
     }
 
     pub(super) fn of_fork(id: &ChildId) -> Self {
         let state = Advice::new("state").operand(printable_name(id.as_str()));
         let reason = format!("a replaced or conflicting state is retained: see `{state}`");
-        Self { child: Some(id.to_string()), member: None, status: "forked".to_owned(), reason }
+        Self {
+            child: Some(id.to_string()),
+            member: None,
+            status: "forked".to_owned(),
+            reason,
+            failed_at_ms: None,
+        }
     }
 
     fn of_ended(child: &FailedChild) -> Self {
         let error = child.reason.strip_prefix("failed: ").unwrap_or(&child.reason);
         let reason = format!("{error} (it will not be restarted)");
         let status = "failed".to_owned();
-        Self { child: Some(child.id.to_string()), member: child.member.clone(), status, reason }
+        Self {
+            child: Some(child.id.to_string()),
+            member: child.member.clone(),
+            status,
+            reason,
+            failed_at_ms: None,
+        }
     }
 }
 
@@ -336,8 +352,21 @@ pub fn unhealthy(child: &ChildInfo) -> Option<String> {
     }
 
     let restarts = child.restarts;
-    let keeps_failing = child.status == Status::Running && child.failed_recently && restarts > 1;
-    keeps_failing.then(|| format!("it has failed {restarts} times and was restarted only recently"))
+    let keeps_failing = child.status == Status::Running
+        && child.failed_recently
+        && restarts > 1
+        && !child.has_customer_failure();
+    keeps_failing.then(|| {
+        with_last_failure(
+            &format!("it has failed {restarts} times and was restarted only recently"),
+            child,
+        )
+    })
+}
+
+fn with_last_failure(text: &str, child: &ChildInfo) -> String {
+    let last = child.last_failure.as_ref();
+    last.map_or_else(|| text.to_owned(), |last| format!("{text}; last attempt: {}", last.reason))
 }
 
 /// Returns whether a child is running and able to do its work, as deploys and the status of services require. The health
@@ -352,11 +381,11 @@ pub fn is_healthy(child: &ChildInfo) -> bool {
 }
 
 /// Returns why a child needs attention. Returns `None` if it is healthy, paused, idle, or in a
-/// routine start, stop or move.
+/// routine start, stop or move. A failure that the child attributes to its customer needs no attention either.
 pub fn problem(child: &ChildInfo) -> Option<String> {
     unhealthy(child).or_else(|| {
         if let Status::Backoff { last } | Status::Quarantined { last } = &child.status {
-            Some(internal::explain_failure(&child.kind, last))
+            (!child.has_customer_failure()).then(|| internal::explain_failure(&child.kind, last))
         } else if let Status::Pending { why } = &child.status {
             child.wait_reason().filter(|_| !internal::is_routine(why))
         } else if child.status == Status::Stuck {
@@ -364,9 +393,10 @@ pub fn problem(child: &ChildInfo) -> Option<String> {
             Some(reason.to_owned())
         } else if child.status == Status::Starting {
             // A child that never becomes ready spends most of its time starting, not in backoff.
-            let retry = || "it failed recently and is not ready yet".to_owned();
+            let retry = || with_last_failure("it failed recently and is not ready yet", child);
+            let has_failed = child.failed_recently && !child.has_customer_failure();
             let reason = child.wait_reason().filter(|_| !child.awaits_turn());
-            reason.or_else(|| child.failed_recently.then(retry))
+            reason.or_else(|| has_failed.then(retry))
         } else {
             None
         }
@@ -516,6 +546,26 @@ mod tests {
             (json!({"kind": "command", "status": returning}), "foreground"),
         ] {
             assert!(problem(&child(&fields)).is_some_and(|it| it.contains(reason)), "{fields}");
+        }
+    }
+
+    #[test]
+    fn last_failure_is_shown_in_every_status_unless_it_is_the_customers() {
+        for status in [
+            json!({"state": "starting"}),
+            json!({"state": "running"}),
+            json!({"state": "backoff", "last": "failed: 401"}),
+        ] {
+            let [ours, theirs] = [false, true].map(|is_customers| {
+                let last = json!({"reason": "failed: 401", "at_ms": 7, "is_customers": is_customers});
+                let fields =
+                    json!({"status": status, "restarts": 2, "failed_recently": true, "last_failure": last});
+                Problem::of_child(&child(&fields))
+            });
+
+            let ours = ours.unwrap();
+            assert!(ours.reason.contains("401") && ours.failed_at_ms == Some(7), "{ours:?}");
+            assert_eq!(theirs, None);
         }
     }
 

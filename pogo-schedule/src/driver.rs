@@ -11,7 +11,7 @@ use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
     runtime::{
-        BusyGuard, ChildContext, Exit,
+        BusyGuard, ChildContext, CustomerError, Exit,
         internal::{self, schedule_meter},
     },
 };
@@ -27,7 +27,7 @@ use crate::{
     record::{from_millis, rfc3339, to_millis},
 };
 
-const LOG: &str = "pogo::schedule";
+pub(crate) const LOG: &str = "pogo::schedule";
 /// The delay before a rejected checkpoint is written again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a stopping child waits for its last checkpoint before it hands the state over instead.
@@ -82,7 +82,10 @@ where
     let wall = || schedule.clock.as_ref().map_or_else(|| cx.now(), |clock| clock());
     // Times are stored in milliseconds.
     let now = || Now { wall: from_millis(to_millis(wall())), mono: start.elapsed() };
-    let state = cx.inherited()?.unwrap_or_default();
+    let mut state = cx.inherited()?.unwrap_or_default();
+    if let Some(returned_at) = returned_at(cx, &state).await {
+        state.skip_absence(returned_at, to_millis(wall()));
+    }
     let machine = Machine::resume(schedule, cx.grace_period(), state, now());
     let mut driver = Driver {
         schedule,
@@ -188,6 +191,14 @@ impl Driver<'_> {
     fn finish(&mut self, end: End) {
         // The job may add output when it is dropped.
         self.job = None;
+        match &end {
+            End::Failed(reason) => self.cx.report_failure(reason.as_str()),
+            End::FailedForCustomer(reason) => {
+                self.cx.report_failure(CustomerError::new(reason.as_str()));
+            }
+            End::Completed | End::Interrupted(_) | End::Stopped => {}
+        }
+
         let output = self.run.take().map(|run| run.output().drain(..).collect());
         self.machine.finish(end, output.unwrap_or_default());
     }
@@ -256,6 +267,15 @@ impl Driver<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns when a list has brought back the child with `state`, in Unix milliseconds.
+async fn returned_at(cx: &Context, state: &ScheduleState) -> Option<u64> {
+    let member = cx.supervisor().ok().filter(|_| !state.schedule.is_empty())?;
+    let id = cx.id().clone();
+
+    let time = internal::inspect(&member, move |node| node.returned_at(&id)).await.ok()??;
+    Some(time.as_millis())
 }
 
 /// Waits for the future in `slot` and removes it. Never resolves if there is none.

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    error::Error,
     panic::AssertUnwindSafe,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -14,7 +13,10 @@ use std::{
 use futures_util::FutureExt as _;
 use pogo_core::{
     id::FencingToken,
-    runtime::{BlockingError, ChildContext, Exit, Stopped, Supervisor},
+    runtime::{
+        BlockingError, ChildContext, Exit, Stopped, Supervisor,
+        internal::{error_text, is_customers},
+    },
 };
 use tokio::sync::{SetOnce, watch};
 
@@ -68,6 +70,15 @@ impl Run {
     /// can serve as an idempotency key.
     pub fn due(&self) -> SystemTime {
         self.0.due
+    }
+
+    /// Returns the key of the row that is due, in a job of [`cron_from`](crate::BuilderExt::cron_from).
+    ///
+    /// That is the child's id without the job's name. It is empty in a job of `cron`.
+    pub fn key(&self) -> &str {
+        let spec = self.0.cx.spec();
+        let id = spec.id.as_str();
+        id.strip_prefix(spec.kind.as_str()).map_or(id, |key| key.strip_prefix('/').unwrap_or(key))
     }
 
     /// Returns the number of this [attempt](crate::Schedule::attempts), starting at 1.
@@ -179,11 +190,8 @@ impl Run {
             Ok(Ok(())) if self.0.has_seen_stop.load(Ordering::Relaxed) => End::Stopped,
             Ok(Ok(())) => End::Completed,
             Ok(Err(error)) if error.is::<Interrupted>() => End::Interrupted(error.to_string()),
-            Ok(Err(error)) => {
-                let error: &dyn Error = &*error;
-                let chain = std::iter::successors(Some(error), |it| (*it).source());
-                End::Failed(chain.map(ToString::to_string).collect::<Vec<_>>().join(": "))
-            }
+            Ok(Err(error)) if is_customers(&*error) => End::FailedForCustomer(error_text(&*error)),
+            Ok(Err(error)) => End::Failed(error_text(&*error)),
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

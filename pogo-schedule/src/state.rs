@@ -40,6 +40,9 @@ pub(crate) struct LastRun {
     pub(crate) took_ms: u64,
     /// `ok`, or a description of the failure.
     pub(crate) outcome: String,
+    /// Whether the run has attributed its failure to its customer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_customers: bool,
 }
 
 /// The scheduler's persistent state. Each due time moves from `queue` over `active` to `history`.
@@ -51,6 +54,9 @@ pub(crate) struct Progress {
     /// The zone's offset from UTC at the cursor, in seconds. A successor with other rules for the zone needs it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) utc_offset: Option<i32>,
+    /// When a list last brought the child back after it had removed it. In Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) returned_at: Option<u64>,
     pub(crate) queue: VecDeque<Pending>,
     /// Since when the next run has not been waiting for another run. In Unix milliseconds.
     pub(crate) ready_since: u64,
@@ -119,6 +125,22 @@ impl ScheduleState {
         }
     }
 
+    /// Drops the due times before `returned_at`, because the schedule was switched off then. Does nothing for a known return.
+    pub(crate) fn skip_absence(&mut self, returned_at: u64, now: u64) {
+        let Some(progress) = &mut self.progress else { return };
+        if progress.returned_at.replace(returned_at) == Some(returned_at) {
+            return;
+        }
+
+        // The clock that stamps the records can be ahead of this member's.
+        let until = returned_at.min(now);
+        if progress.cursor < until {
+            progress.cursor = until;
+            progress.utc_offset = None;
+            progress.queue.retain(|pending| pending.origin == Origin::Retry);
+        }
+    }
+
     pub(crate) fn into_progress(self) -> Progress {
         match self.progress {
             Some(progress) => *progress,
@@ -168,6 +190,7 @@ impl LastRun {
             began: rfc3339(run.began.unwrap_or(run.due)),
             took_ms: run.took_ms.unwrap_or_default(),
             outcome: outcome.to_owned(),
+            is_customers: false,
         }
     }
 

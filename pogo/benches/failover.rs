@@ -136,7 +136,9 @@ fn trial(urls: &[String], workload: &str, signal: &str, warm_up: Duration) -> Ou
 fn serve(url: &str, scope: &str, workload: &str) -> Outcome {
     let builder = Supervisor::builder(scope).backend(url).name(format!("m{}", process::id()));
     let builder = match workload {
-        "task" => builder.tasks("task", ["only".to_owned()], |_: String, cx| announce(cx)),
+        "task" => builder
+            .tasks("task", ["only".to_owned()], |_: String, cx| announce(cx))
+            .exclusivity(pogo::Exclusivity::Available),
         "singleton" => builder.singleton("singleton", announce),
         _ => builder.kind(Counter::kind()),
     };

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
+use pogo_core::runtime::internal::reference_to;
 use tokio::time::timeout;
 
 use crate::{CallError, Callable, ChildId, Listing, Stopped, backend::SupervisorOver};
@@ -27,7 +28,7 @@ pub trait SupervisorExt {
     /// | Hangs, or never reads its mailbox | [`CallError::Timeout`] |
     /// | Is deleted meanwhile | [`CallError::NotFound`] |
     ///
-    /// The workers must be registered as the type `C`, for example with [`declare_from`](crate::Builder::declare_from).
+    /// The children must be registered as the type `C`. For workers that are functions, use [`Workers::call_all`](crate::Workers::call_all).
     ///
     /// The calls are not atomic, and Pogo does not store the request. A child that starts later does not receive it, so let
     /// a worker also load its settings when it starts.
@@ -58,12 +59,7 @@ pub trait SupervisorExt {
 
 impl<B> SupervisorExt for SupervisorOver<B> {
     fn call_all<'a, C: Callable>(&self, request: &'a C::Request) -> CallingAll<'a, C> {
-        CallingAll {
-            member: self.over(),
-            request,
-            within: DEFAULT_TIMEOUT,
-            concurrency: DEFAULT_CONCURRENCY,
-        }
+        CallingAll::new(self.over(), C::KIND, request)
     }
 }
 
@@ -89,12 +85,21 @@ pub enum CallAllError {
 #[must_use = "no request is sent until this is awaited"]
 pub struct CallingAll<'a, C: Callable> {
     member: SupervisorOver<()>,
+    kind: &'static str,
     request: &'a C::Request,
     within: Duration,
     concurrency: usize,
 }
 
-impl<C: Callable> CallingAll<'_, C> {
+impl<'a, C: Callable> CallingAll<'a, C> {
+    pub(crate) const fn new(
+        member: SupervisorOver<()>,
+        kind: &'static str,
+        request: &'a C::Request,
+    ) -> Self {
+        Self { member, kind, request, within: DEFAULT_TIMEOUT, concurrency: DEFAULT_CONCURRENCY }
+    }
+
     /// Sets the timeout of each child's call. It also limits the wait for this member to become ready.
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
@@ -113,12 +118,12 @@ impl<C: Callable> CallingAll<'_, C> {
         ready.map_err(|_elapsed| CallAllError::NotReady { within })??;
 
         let children = self.member.which_children(Listing::Global).await?;
-        let of_kind = children.into_iter().filter(|child| child.kind.as_str() == C::KIND);
+        let of_kind = children.into_iter().filter(|child| child.kind.as_str() == self.kind);
         Ok(of_kind.map(|child| child.id).collect())
     }
 
     async fn call_child(&self, id: ChildId) -> (ChildId, Result<C::Reply, CallError>) {
-        let child = self.member.child_ref::<C>(id.clone());
+        let child = reference_to::<C>(&self.member, id.clone(), self.kind);
         (id, child.call(self.request).within(self.within).await)
     }
 }
@@ -140,7 +145,7 @@ impl<'a, C: Callable> IntoFuture for CallingAll<'a, C> {
 impl<C: Callable> fmt::Debug for CallingAll<'_, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CallingAll")
-            .field("kind", &C::KIND)
+            .field("kind", &self.kind)
             .field("within", &self.within)
             .field("concurrency", &self.concurrency)
             .finish_non_exhaustive()

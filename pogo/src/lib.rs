@@ -16,13 +16,14 @@ pub mod http;
 mod metrics;
 mod modules;
 mod prepare;
+mod workers;
 
 pub use pogo_core::{
     id::{ChildId, FencingToken},
     node::{ChildInfo, Listing, Status, StopReason},
     runtime::{
-        CallError, Callable, Child, ChildContext, ChildError, ChildKinds, ChildRef, Exit,
-        StartError, Stopped,
+        CallError, Callable, Child, ChildContext, ChildError, ChildKinds, ChildRef, CustomerError,
+        Exit, Job, StartError, Stopped,
     },
     spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown, limits},
 };
@@ -31,6 +32,7 @@ pub use self::{
     call_all::SupervisorExt,
     modules::{backend, child, cluster, error, monitor, snapshot},
     prepare::prepare,
+    workers::Workers,
 };
 
 // Second paths to two modules of `backend`, which programs written after the examples of 0.8.0 use.
@@ -90,6 +92,7 @@ pub use pogo_schedule as schedule;
 /// The in-memory backend, which lets tests inject partitions, outages and evictions.
 ///
 /// Members in one process that have the same `memory://NAME` URL form a cluster. Give each its own [name](Builder::name).
+/// The URL `memory://` alone gives a member a private cluster. If tokio's clock is paused at its start, it runs in that virtual time.
 ///
 /// To inject faults, pass one [`MemoryBackend`](memory::MemoryBackend) to [`Builder::membership`] of each member, and get the switches from its
 /// [`faults`](memory::MemoryBackend::faults).
@@ -146,8 +149,8 @@ pub use pogo_schedule as schedule;
 /// }
 /// ```
 ///
-/// With tokio's `test-util` feature, a child's timers can fire immediately. The supervisor has its own clock, so the
-/// timeouts of `wait_running` and `wait_gone` still use real time.
+/// With tokio's `test-util` feature, a child's timers can fire immediately. In a named cluster, a supervisor without scheduled
+/// jobs has its own clock, so the timeouts of `wait_running` and `wait_gone` still use real time.
 ///
 /// ```rust
 /// use std::time::Duration;
@@ -208,8 +211,9 @@ pub mod prelude {
     pub use crate::schedule::BuilderExt as _;
     #[doc(no_inline)]
     pub use crate::{
-        Args, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken,
-        Listing, Restart, Shutdown, StopReason, Supervisor, SupervisorExt as _,
+        Args, Callable, Child, ChildContext, ChildId, ChildSpec, CustomerError, Exclusivity, Exit,
+        FencingToken, Job, Listing, Restart, Shutdown, StopReason, Supervisor, SupervisorExt as _,
+        Workers,
     };
 }
 

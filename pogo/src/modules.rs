@@ -9,7 +9,7 @@ pub mod child {
         spec::{AppStatus, Handover, Labels, PlacementRules},
     };
 
-    pub use crate::call_all::CallingAll;
+    pub use crate::{call_all::CallingAll, workers::Worker};
 }
 
 /// Members, and the options and results of requests to the cluster.
@@ -27,8 +27,8 @@ pub mod monitor {
     pub use pogo_core::{
         membership::Health,
         node::{
-            Ending, Event, Exclusion, ExitReason, Explanation, FailedChild, PendingReason,
-            StopDelay, StuckWrites,
+            Ending, Event, Exclusion, ExitReason, Explanation, FailedChild, LastFailure,
+            PendingReason, StopDelay, StuckWrites,
         },
         runtime::{
             CallMetrics, ChildWatch, EventItem, Events, Histogram, Metrics, ModeChange, Snapshot,
@@ -55,7 +55,8 @@ pub mod error {
         node::{AllowListError, RequestError, StartChildError},
         runtime::{
             AlarmError, ApplyError, BackendError, BlockingError, CheckpointError, ChildStateError,
-            HandOverError, LookupError, SnapshotError, SnapshotFormatError, StateError, WaitError,
+            HandOverError, LookupError, PollError, SnapshotError, SnapshotFormatError, StateError,
+            WaitError,
         },
         spec::{AppStatusError, SpecError},
     };

@@ -371,7 +371,7 @@ fn every_rule_that_the_code_cites_is_explained() {
         .collect();
     let explained: BTreeSet<u32> =
         between(&algorithm, "## R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=53).collect(), "rules in design/algorithm");
+    assert_eq!(explained, (1..=54).collect(), "rules in design/algorithm");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use hyper::Method;
-use pogo_http::status::{ClusterStatus, Problem};
+use pogo_http::{
+    display::unix_millis,
+    status::{ClusterStatus, Problem},
+};
 
 use super::{
     api::Client,
@@ -64,9 +67,11 @@ fn counts(by_status: &BTreeMap<String, usize>) -> String {
 }
 
 fn row(problem: &Problem) -> [String; 3] {
+    let failed_at = problem.failed_at_ms.and_then(unix_millis);
+    let time = failed_at.map_or_default(|time| format!(" (last failure at {time})"));
     [
         problem.child.as_deref().map_or_default(printable_name),
         problem.member.as_ref().map_or_default(ToString::to_string),
-        format!("{}: {}", problem.status, problem.reason),
+        format!("{}: {}{time}", problem.status, problem.reason),
     ]
 }

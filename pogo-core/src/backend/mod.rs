@@ -162,6 +162,8 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 /// Supports only `memory://CLUSTER?name=NAME`, which connects members within one process. The
 /// cluster defaults to `pogo`. A member name that is already in use gets a suffix.
+///
+/// A URL with neither name gives the member a private cluster, so that tests share no state.
 #[derive(Debug)]
 pub struct MemoryOnly;
 
@@ -174,9 +176,12 @@ impl Backends for MemoryOnly {
         // Accept a trailing slash.
         let cluster = percent_decode(url.rest().trim_end_matches('/'))?;
         url.finish()?;
+
+        let is_private = cluster.is_empty() && name.is_none();
+        let backend = if is_private { MemoryBackend::isolated() } else { MemoryBackend::shared() };
         let cluster = ClusterName::new(if cluster.is_empty() { "pogo" } else { &cluster })?;
         Ok(Backend {
-            membership: Arc::new(MemoryBackend::shared()),
+            membership: Arc::new(backend),
             cluster: Some(cluster),
             name,
             naming: Naming::Suffixed,

@@ -67,7 +67,7 @@ pub(super) struct SharedHub {
 }
 
 impl MemoryBackend {
-    /// Returns the process-wide backend that `memory://` URLs use.
+    /// Returns the process-wide backend that `memory://NAME` URLs use.
     pub fn shared() -> Self {
         static SHARED: OnceLock<MemoryBackend> = OnceLock::new();
         SHARED.get_or_init(Self::isolated).clone()

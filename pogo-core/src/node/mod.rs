@@ -53,8 +53,8 @@ pub use self::{
     features::signals::Signal,
     input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
-        ChildInfo, Ending, Exclusion, Explanation, FailedChild, KindCounts, LeavePlan, Listing,
-        MemberView, PendingReason, Status, StuckWrites, View,
+        ChildInfo, Ending, Exclusion, Explanation, FailedChild, KindCounts, LastFailure, LeavePlan,
+        Listing, MemberView, PendingReason, Status, StuckWrites, View,
     },
     interface::{config, event, input, inspect, output, request},
     output::{Output, StartChild},
@@ -76,7 +76,7 @@ pub(crate) use self::{
 use self::{
     child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
-    decision::{Gates, Moves, StartLimits},
+    decision::{Gates, Moves, Replacements, StartLimits},
     disruption::Disruptions,
     features::{balance::Balancer, idle_state, rollout, sets},
     garbage_collection::Collector,
@@ -122,6 +122,7 @@ pub struct Node {
     alarms: BTreeSet<(WallTime, ChildId)>,
     moves: Moves,
     start_limits: StartLimits,
+    replacements: Replacements,
     disruptions: Disruptions,
     /// The children that this member cannot run (R31).
     rejections: BTreeMap<ChildId, Evidence>,
@@ -177,6 +178,7 @@ impl Node {
             alarms: BTreeSet::new(),
             moves: Moves::default(),
             start_limits,
+            replacements: Replacements::default(),
             disruptions: Disruptions::default(),
             rejections: BTreeMap::new(),
             rollout: rollout::Rollout::default(),
@@ -306,6 +308,11 @@ impl Node {
             }
             Input::ChildExtendsStart { child, run, by } => {
                 self.with_child(&child, |view| run::extend_start(view, run, by));
+            }
+            Input::ChildReportsFailure { child, run, reason, is_customers } => {
+                self.with_child(&child, |view| {
+                    run::on_failure_report(view, run, reason, is_customers);
+                });
             }
             Input::ChildServed { child, run } => {
                 self.with_child(&child, |view| run::on_served(view, run));

@@ -18,7 +18,7 @@ pub fn cost_in(labels: &Labels) -> u16 {
 impl ChildSpec {
     /// Sets how much the child adds to its member's load, relative to the other children. Defaults to 1, and 0 counts as 1.
     ///
-    /// Costs have an effect only with a load bound (`max_load`). A cost never keeps a child from running, and a change
+    /// Costs need a load bound (`max_load`), which a builder that declares any sets by default. A cost never keeps a child from running, and a change
     /// restarts nothing. Use a size or a long-term mean, because each change can move children.
     ///
     /// A cost above 1 is stored as the label `pogo.cost`, which counts towards [`limits::LABELS`](crate::spec::limits::LABELS).

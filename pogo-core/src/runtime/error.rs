@@ -238,6 +238,18 @@ pub enum StartError {
         /// The cause and its remedy.
         reason: &'static str,
     },
+    /// Workers name no mode, and cannot be singletons on this member.
+    #[error(
+        "the workers of {kind:?} are singletons unless their mode is named, but {reason}. If a worker may run twice during a \
+         partition, name that mode instead: `.configure({kind:?}, |spec| spec.exclusivity(Exclusivity::Available))`"
+    )]
+    #[non_exhaustive]
+    WorkersNeedMode {
+        /// The name of the job.
+        kind: Kind,
+        /// Why they cannot be singletons, and the remedy for that.
+        reason: String,
+    },
     /// A method of the builder cannot apply to the kind that it names.
     #[error("`{method}` cannot apply to the kind {kind:?}: {reason}")]
     #[non_exhaustive]

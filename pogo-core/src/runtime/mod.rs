@@ -37,7 +37,7 @@ pub use crate::backend::{
 };
 
 pub use self::{
-    builder::Builder,
+    builder::{Builder, job::Job},
     calls::{error::CallError, fuzz},
     child::{
         alarm::AlarmError,
@@ -45,6 +45,7 @@ pub use self::{
         busy::BusyGuard,
         context::{CheckpointError, ChildContext, HandOverError, StateError},
         definition::{Callable, Child, ChildError, Exit},
+        failure::CustomerError,
         function::IntoExit,
         mailbox::reply::ReplyTo,
         watchdog::Watchdog,
@@ -71,6 +72,7 @@ pub use self::{
     operations::{
         apply::{ApplyError, ApplyOptions, ApplyReport},
         loss::DataLoss,
+        poll_requests::PollError,
         rows::{census::ShardedKind, retirement::RetireError},
         snapshot::{
             SnapshotError,

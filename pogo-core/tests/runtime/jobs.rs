@@ -125,7 +125,7 @@ async fn settings_apply_only_to_their_own_job() {
         .tasks("shard", [1], |_: u8, cx| show(cx))
         .tasks_from("feed", INTERVAL, one_row, |_, cx| show(cx))
         .configure("feed", |it| it.spread("a"))
-        .configure("shard", |it| it.spread("b"));
+        .configure("shard", |it| it.exclusivity(Exclusivity::Available).spread("b"));
 
     let expected =
         [("feed/1", r#"[true,"a"]"#), ("relay", "[true,null]"), ("shard/1", r#"[false,"b"]"#)];
@@ -164,7 +164,7 @@ async fn settings_can_depend_on_the_row() {
     let builder = alone().tasks_from("feed", INTERVAL, one_row, |_, cx| show(cx));
 
     let member = ready(builder.configure("feed", by_row)).await;
-    shows(&member, &[("feed/1", r#"[false,"group-1"]"#)]).await;
+    shows(&member, &[("feed/1", r#"[true,"group-1"]"#)]).await;
 }
 
 #[derive(Clone, Serialize, Deserialize)]

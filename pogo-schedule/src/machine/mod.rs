@@ -48,6 +48,8 @@ pub(crate) struct Now {
 pub(crate) enum End {
     Completed,
     Failed(String),
+    /// It has returned a `CustomerError`.
+    FailedForCustomer(String),
     Interrupted(String),
     /// It followed a stop request, or was dropped after the grace period.
     Stopped,
@@ -306,14 +308,19 @@ impl<'a> Machine<'a> {
         };
         let execution = self.execution.take();
         let cause = execution.and_then(|it| it.stop).map(|(cause, _)| cause);
+        let is_customers = matches!(end, End::FailedForCustomer(_)) && cause.is_none();
         (run.outcome, run.reason) = match (end, cause) {
             (_, Some(StopCause::TimeLimit)) => (Outcome::TimedOut, run.reason),
             (End::Completed, _) => (Outcome::Succeeded, None),
-            (End::Failed(error), None) => (Outcome::Failed, Some(shorten(&error))),
+            (End::Failed(error) | End::FailedForCustomer(error), None) => {
+                (Outcome::Failed, Some(shorten(&error)))
+            }
             (End::Interrupted(reason), _) => {
                 (Outcome::Interrupted, run.reason.or_else(|| Some(shorten(&reason))))
             }
-            (End::Failed(_) | End::Stopped, _) => (Outcome::Interrupted, run.reason),
+            (End::Failed(_) | End::FailedForCustomer(_) | End::Stopped, _) => {
+                (Outcome::Interrupted, run.reason)
+            }
         };
         run.took_ms = execution
             .and_then(|it| self.now.mono.saturating_sub(it.since).as_millis().try_into().ok());
@@ -327,7 +334,7 @@ impl<'a> Machine<'a> {
             self.plan_repeat(again);
         }
 
-        self.last = Some(LastRun::new(&run, is_cut_off));
+        self.last = Some(LastRun { is_customers, ..LastRun::new(&run, is_cut_off) });
         if execution.is_some() {
             self.progress.ready_since = to_millis(self.now.wall);
         }

@@ -47,7 +47,7 @@ impl Machine<'_> {
         if let Some(reason) = self.blocked() {
             return Some(format!("the schedule is blocked: {reason}"));
         }
-        self.last.as_ref().filter(|last| !last.has_succeeded())?;
+        self.last.as_ref().filter(|last| !last.has_succeeded() && !last.is_customers)?;
         let run = &self.progress.history.last_failure.as_ref()?.run;
         let verb = if run.outcome == Outcome::Interrupted { "was " } else { "" };
         Some(format!("the last run {verb}{}: {}", run.outcome, run.reason.as_deref()?))

@@ -519,6 +519,7 @@ fn node_config(options: &Options, metadata: MemberMetadata) -> node::Config {
     config.restart = options.restarts();
     config.max_moves = options.max_moves;
     config.max_starts.extend(KIND.parse().ok().zip(options.max_starts));
+    config.paced_kinds.extend(KIND.parse().ok());
     config.await_requests = true;
     config.max_load = options.max_load;
     config.rebalance_delay = options.rebalance_delay;

@@ -269,14 +269,14 @@ fn workers_leave_a_member_without_a_route_and_return_afterwards() {
 }
 
 #[test]
-fn common_outage_and_bad_tenant_move_no_worker() {
-    for outage in [Outage::AllConnections, Outage::Tenant(0)] {
+fn common_outage_moves_no_worker_and_bad_tenant_tries_two_members() {
+    for (outage, moves) in [(Outage::AllConnections, 0), (Outage::Tenant(0), 2)] {
         let mut service = Service::start(0);
         service.environment().outage = Some(outage);
-        service.pass(200);
+        service.pass(600);
 
         assert!(!service.all_work());
-        assert_eq!(service.most_extra_moves(), 0);
+        assert_eq!(service.most_extra_moves(), moves);
     }
 }
 

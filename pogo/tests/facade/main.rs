@@ -9,6 +9,7 @@ mod members;
 mod metrics;
 mod paused;
 mod quorum;
+mod workers;
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ mod delayed_stops;
 mod move_limit;
 mod outages;
 mod plan;
+mod replacements;
 mod settling;
 mod start_blocker;
 mod start_limit;
@@ -14,4 +15,6 @@ mod survivor;
 #[cfg(test)]
 mod tests;
 
-pub(in crate::node) use self::{move_limit::Moves, settling::Gates, start_limit::StartLimits};
+pub(in crate::node) use self::{
+    move_limit::Moves, replacements::Replacements, settling::Gates, start_limit::StartLimits,
+};

@@ -87,7 +87,9 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
         (Some(_), Some(local)) if local.run().is_some() && child.has_outlived(local) => {
             plan_unwanted(local, context)
         }
-        (Some((_, version)), Some(local)) if local.version() != version => {
+        (Some((_, version)), Some(local))
+            if local.version() != version && !local.may_await_replacement(context.now) =>
+        {
             plan_other_version(child, local, context)
         }
         (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, context),
@@ -187,7 +189,7 @@ fn may_run_alike(child: &Child, local: &Local) -> bool {
     child.live_spec().is_some_and(|(spec, _)| alike(spec))
 }
 
-/// Plans for a local instance of the desired spec version.
+/// Plans for a local instance of the desired spec version, or one that may wait for its turn to restart (R54).
 fn plan_local(
     id: &ChildId,
     child: &Child,
@@ -242,7 +244,10 @@ fn plan_local(
         return plan_yield(child, spec, local, &better);
     }
 
-    plan_move(id, child, spec, local, context).unwrap_or_else(|| plan_due(child, local, context))
+    let is_outdated = child.live_spec().is_some_and(|(_, version)| version != local.version());
+    plan_move(id, child, spec, local, context)
+        .or_else(|| is_outdated.then_some(Step::Move(Move::Replaced)))
+        .unwrap_or_else(|| plan_due(child, local, context))
 }
 
 /// Plans for a local instance whose move has to wait.

@@ -42,9 +42,11 @@ impl Node {
 
             let Some(child) = self.children.get(&id) else {
                 self.start_limits.forget(&id);
+                self.replacements.forget(&id);
                 continue;
             };
             let planned = plan(&id, child, &self.context());
+            let planned = self.pace_replacement(&id, planned);
             let step = self.pace(&id, planned);
             if self.children.get(&id).is_some_and(|child| !self.is_noop(child, &step)) {
                 self.apply(&id, step);
@@ -66,6 +68,7 @@ impl Node {
 
             let has_more = self.admit_queued_start()
                 || self.admit_queued_move()
+                || self.admit_queued_replacement()
                 || self.revisit_delayed_stops();
             if !has_more {
                 return None;

@@ -4,7 +4,11 @@
 //!
 //! `runtime::operations::mode_changes` performs the change.
 
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,9 +26,12 @@ use crate::{
 /// The number of a signal which says that the mode depends on each entity's name, so that the kind has none.
 pub(crate) const VARIES: u64 = 0;
 
+/// Begins the id in a signal about a change of mode. The kind follows it.
+const SIGNAL_PREFIX: &str = "@mode/";
+
 /// Returns the signal with which a member says that it is changing `number` entities of `kind`, or [`VARIES`].
 pub(crate) fn signal(kind: &Kind, number: u64) -> Option<Signal> {
-    Some(Signal { child: ChildId::new(format!("@mode/{kind}")).ok()?, number })
+    Some(Signal { child: ChildId::new(format!("{SIGNAL_PREFIX}{kind}")).ok()?, number })
 }
 
 /// The entities or singletons of one kind that do not have the mode of that kind yet.
@@ -79,12 +86,20 @@ impl Inspect<'_> {
             .flat_map(|it| &it.modes)
             .map(|(kind, mode)| (kind, Subject::Entities, *mode))
             .collect();
-        for kind in self.node().children.modes.singletons().into_keys() {
-            let sizes = self.node().members.voters().filter_map(|it| it.record.as_ref()?.quorum);
-            wanted.extend(
-                sizes.map(|size| (kind, Subject::Singletons, Exclusivity::Quorum { size })),
-            );
+
+        let voters = self.node().members.voters();
+        let sizes: BTreeSet<_> = voters.filter_map(|voter| voter.record.as_ref()?.quorum).collect();
+        // A change is also incomplete while a member signals it, although all specs may have the new mode.
+        let signalled: Vec<Kind> = signals
+            .iter()
+            .filter_map(|signal| signal.child.as_str().strip_prefix(SIGNAL_PREFIX)?.parse().ok())
+            .filter(|kind| !self.node().children.modes.singletons(kind).is_empty())
+            .collect();
+        for mode in sizes.into_iter().map(|size| Exclusivity::Quorum { size }) {
+            let kinds = self.node().children.modes.singletons_outside(mode).chain(&signalled);
+            wanted.extend(kinds.map(|kind| (kind, Subject::Singletons, mode)));
         }
+
         for (kind, subject, mode) in wanted {
             if !changes.contains_key(kind) {
                 changes.extend(
@@ -174,7 +189,7 @@ fn change_of(
         signals.iter().filter(|it| it.child == varies.child).map(|it| it.number).sum();
     let counts = match subject {
         Subject::Entities => node.children.modes.entities(kind),
-        Subject::Singletons => node.children.modes.singletons().remove(kind)?,
+        Subject::Singletons => node.children.modes.singletons(kind),
     };
     let outdated = || counts.iter().filter(|(it, _)| *it != Some(mode));
     let remaining: usize = outdated().map(|(_, count)| count).sum();

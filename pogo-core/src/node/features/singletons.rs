@@ -69,6 +69,14 @@ impl Inspect<'_> {
         self.node().config.is_singleton(named)
     }
 
+    /// Returns whether a member that offers `kind` may be of a release in which workers are available by default.
+    pub(crate) fn has_older_runner(self, kind: &str) -> bool {
+        self.node().members.iter().any(|member| {
+            member.info.metadata.kinds.contains(kind)
+                && (member.record.is_none() || member.has_older_worker_rules())
+        })
+    }
+
     /// Returns the specs as this member would store them.
     pub(crate) fn with_default_mode(self, specs: Vec<ChildSpec>) -> Vec<ChildSpec> {
         specs.into_iter().map(|it| self.node().config.with_default_mode(it)).collect()

@@ -40,6 +40,8 @@ pub struct Config {
     pub max_moves: NonZeroU32,
     /// The kinds that limit how many of their runs are between launch and readiness on this member (R52).
     pub max_starts: BTreeMap<Kind, NonZeroU32>,
+    /// The kinds whose children take turns to restart when a list changes their specs (R54).
+    pub paced_kinds: BTreeSet<Kind>,
     /// Whether a move to this member waits for [`Output::CheckChild`](crate::node::Output::CheckChild).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub check_moves: bool,
@@ -133,6 +135,7 @@ impl Default for Config {
             restart: RestartPolicy::default(),
             max_moves: NonZeroU32::MIN.saturating_add(255),
             max_starts: BTreeMap::new(),
+            paced_kinds: BTreeSet::new(),
             check_moves: false,
             await_requests: false,
             max_load: None,

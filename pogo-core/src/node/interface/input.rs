@@ -164,6 +164,18 @@ pub enum Input {
         /// Whether a caller is still waiting. If so, another response follows.
         are_open: bool,
     },
+    /// A run reports a failure, which becomes the child's [`LastFailure`](crate::node::LastFailure). If the run then exits
+    /// with the same error, `is_customers` applies to that exit.
+    ChildReportsFailure {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The error message.
+        reason: String,
+        /// Whether the cause lies with the customer that the child serves.
+        is_customers: bool,
+    },
     /// A run that is about to fail has served requests, so its failure is not part of a series.
     ChildServed {
         /// The child's id.

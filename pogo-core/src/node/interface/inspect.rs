@@ -41,6 +41,10 @@ pub struct ChildInfo {
     /// Whether the child has failed and has not yet run for the restart window (one minute by default) since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failed_recently: bool,
+    /// The latest failure of this spec. It stays after the child has recovered, and follows it in a planned move. A pause, or
+    /// the crash of its member, clears it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<Box<LastFailure>>,
     /// The number of changes to the spec, for display only.
     pub generation: Generation,
     /// Whether the status describes an instance of an earlier spec, which is about to be replaced.
@@ -63,7 +67,24 @@ pub struct ChildInfo {
     pub waits_for: Option<String>,
 }
 
+/// The latest failure of a child.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LastFailure {
+    /// The cause, such as `failed: 401 Unauthorized`.
+    pub reason: String,
+    /// The time on the clock of the child's member, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Whether the child has attributed the failure to its customer. It is then no problem of the cluster.
+    pub is_customers: bool,
+}
+
 impl ChildInfo {
+    /// Returns whether the child has attributed its latest failure to its customer.
+    pub fn has_customer_failure(&self) -> bool {
+        self.last_failure.as_ref().is_some_and(|failure| failure.is_customers)
+    }
+
     /// Returns why the child has not started yet, or `None` if nothing holds it back.
     ///
     /// Errors of calls and waits, the log and `pogo status` all show this text.

@@ -12,7 +12,7 @@ use crate::{
     id::{BootId, Generation, MemberName, SetName, StateSequence},
     node::wire::{Activation, Declaration, Encoding, SpecRecord},
     record::{Record, Stage, Stamp, Version},
-    spec::ChildSpec,
+    spec::{ChildSpec, Restart},
     time::Timestamp,
 };
 
@@ -184,6 +184,13 @@ impl Desired {
         self.written_spec().is_none() && matches!(self.version.form(), Form::Pruned { .. })
     }
 
+    /// Returns whether the record has replaced the tombstone of a list.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn follows_prune(&self) -> bool {
+        let over = self.value().and_then(|value| value.over);
+        over.is_some_and(|over| matches!(over.form(), Form::Pruned { .. }))
+    }
+
     /// Returns the revision of `set` that wrote this spec or tombstone, if one did.
     pub(in crate::node) fn revision_in(&self, set: &SetName) -> Option<u64> {
         if self.written_spec().is_some() {
@@ -255,6 +262,27 @@ impl Desired {
             && self.spec().is_some()
             && new.restarts_asked == old.restarts_asked
             && new.spec.resolved_exclusivity() == old.spec.resolved_exclusivity()
+    }
+
+    /// Returns whether a list has written `next` as a new spec for the same permanent child, without a restart (R54).
+    pub(in crate::node) fn is_updated_by_list(&self, next: &Self) -> bool {
+        let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
+
+        let is_same_child = next.version.hlc == self.version.hlc
+            && new.restarts_asked == old.restarts_asked
+            && new.spec.kind == old.spec.kind;
+        let is_from_list = next.declaration().is_some_and(|list| list.revision.is_some());
+        let stops_alike = (old.spec.restart, new.spec.restart)
+            == (Restart::Permanent, Restart::Permanent)
+            && new.spec.shutdown == old.spec.shutdown;
+
+        is_same_child && is_from_list && stops_alike && new.spec != old.spec
+    }
+
+    /// Returns whether the child is paused, or was paused when a list removed it (R32).
+    pub(in crate::node) fn has_lasting_pause(&self) -> bool {
+        self.activation().is_some_and(Activation::is_paused_by_client)
+            || (self.is_pruned() && self.version.keeps_pause())
     }
 
     /// Returns the process that reserved a temporary child's single start (R5).

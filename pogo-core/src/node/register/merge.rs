@@ -245,7 +245,8 @@ impl Context<'_> {
         }
 
         let after = incoming.version.written_at().max(incoming.version.hlc);
-        let version = Version::pruned(after.saturating_add(1), set, revision);
+        let is_paused = incoming.has_lasting_pause();
+        let version = Version::pruned(after.saturating_add(1), set, revision).with_pause(is_paused);
         // A permanent tombstone protects the child's state (R36).
         let stage = match known {
             Some(known) if known.is_pruned() => known.stamp().stage,

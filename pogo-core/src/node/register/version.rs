@@ -6,7 +6,7 @@
 //! | Initial child | 0 | The writer's boot id | Below every other write |
 //! | Restored initial child | 0 | The highest value below an update | Above the initial records of any member |
 //! | Start or stop | Time of the write | The writer's boot id | By time |
-//! | Tombstone of a list | Time of the write | A tag and the revision; `hash` is that of the set | By time |
+//! | Tombstone of a list | Time of the write | A tag and the revision; `hash` is that of the set, or marks a pause | By time |
 //! | Update | That of its start | A tag, the time of the write, a hash of the boot id | After its start, before any later stop |
 //!
 //! Three derived versions sort directly above their base, and so lose to every later change by a client:
@@ -26,6 +26,10 @@ use crate::{
 
 /// The upper half of `author` in the tombstone of a list with a revision. It is below the tag of an update.
 const PRUNE_TAG: u128 = 0xFFFF_FFFF_FFF0_0000 << 64;
+
+/// The upper bits of `hash` in the tombstone of a paused child. The lower bits are still those of the set.
+const PAUSE_TAG: u64 = 0x7061_7573 << 32;
+const SET_BITS: u64 = u32::MAX as u64;
 
 /// What a version says about its write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,10 +58,21 @@ impl Version {
         Self { hlc, author, hash: xxh3_64(set.as_str().as_bytes()) }
     }
 
+    /// Marks the tombstone of a list as that of a paused child, if `is_paused` is set (R32).
+    pub(super) const fn with_pause(self, is_paused: bool) -> Self {
+        if is_paused { Self { hash: PAUSE_TAG | (self.hash & SET_BITS), ..self } } else { self }
+    }
+
+    /// Returns whether the tombstone of a list has that mark.
+    pub(super) const fn keeps_pause(self) -> bool {
+        self.hash & !SET_BITS == PAUSE_TAG
+    }
+
     /// Returns the revision of `set` that wrote this tombstone, if one did.
     pub(in crate::node) fn pruned_by(self, set: &SetName) -> Option<u64> {
         let Form::Pruned { revision } = self.form() else { return None };
-        (self == Self::pruned(self.hlc, set, revision)).then_some(revision)
+        let expected = Self::pruned(self.hlc, set, revision).with_pause(self.keeps_pause());
+        (self == expected).then_some(revision)
     }
 
     /// Converts the version of a new write into that of an initial child.

@@ -125,7 +125,8 @@ fn version_of(intent: Intent<'_>, known: Option<&Desired>, plain: Version) -> Ve
         // This member may be isolated from those that know of a stop or a replacement.
         (Intent::Put(_, Put::Initial), None) => plain.initial(),
         (Intent::Prune(Declaration { set: Some(set), revision: Some(revision), .. }), _) => {
-            Version::pruned(plain.hlc, set, *revision)
+            let is_paused = known.is_some_and(Desired::has_lasting_pause);
+            Version::pruned(plain.hlc, set, *revision).with_pause(is_paused)
         }
         (Intent::Put(..) | Intent::Stop | Intent::Prune(_), _) => plain,
     }
@@ -167,6 +168,16 @@ fn value_of(
     if let Some(current) = head.filter(|_| known.is_some_and(|it| it.spec().is_some())) {
         next = with_activation(next, current, put, writer.time);
     }
+
+    // A list brings a child back with its state, and therefore also with its pause.
+    let returns_paused = matches!(put, Put::Declare(_))
+        && known.is_some_and(|known| known.is_pruned() && known.has_lasting_pause())
+        && spec.restart != Restart::Temporary;
+    if returns_paused {
+        next.activation.suspension = Some(Suspension::Paused);
+        next.activation.toggled_at = NonZeroU64::new(writer.time);
+    }
+
     with_declaration(next, known, put)
 }
 

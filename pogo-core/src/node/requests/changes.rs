@@ -509,9 +509,11 @@ fn intent_of<'a>(change: &'a Change, spec: Option<&'a Arc<ChildSpec>>) -> Intent
     spec.map_or(Intent::Stop, |spec| Intent::Put(spec, put))
 }
 
-/// Returns whether a pruned child still has state, which a termination deletes (R34).
+/// Returns whether a pruned child still has state or a pause, which a termination deletes (R34).
 fn is_pruned_with_state(child: &Child) -> bool {
-    child.desired().is_some_and(Desired::is_pruned) && child.stored().has_state()
+    child.desired().is_some_and(|desired| {
+        desired.is_pruned() && (child.stored().has_state() || desired.has_lasting_pause())
+    })
 }
 
 /// Returns whether a reply without a write tells the client that the requested state already holds.

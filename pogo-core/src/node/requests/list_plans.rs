@@ -15,6 +15,7 @@ use crate::{
     },
     record::Record,
     spec::ChildSpec,
+    time::WallTime,
 };
 
 impl Inspect<'_> {
@@ -37,6 +38,12 @@ impl Inspect<'_> {
     ) -> Option<Agreement> {
         let node = self.node();
         node.stored().agreement(node.boot, set, digest, ours).filter(|_| self.is_view_complete())
+    }
+
+    /// Returns when a list has brought back a child that it had removed, unless the record has been replaced since.
+    pub fn returned_at(&self, id: &ChildId) -> Option<WallTime> {
+        let desired = self.node().children.get(id)?.desired()?;
+        desired.follows_prune().then(|| WallTime::from_millis(desired.version.hlc))
     }
 
     /// Returns the live members that declare a fixed list for `set` (R36).

@@ -421,6 +421,7 @@ impl Node {
             token: report.and_then(|it| it.token),
             restarts: report.map_or(0, |it| it.restarts),
             failed_recently: report.is_some_and(|it| it.failures > 0),
+            last_failure: report.and_then(Report::last_failure).cloned().map(Box::new),
             generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
             outdated: report
                 .zip(child.live_spec())

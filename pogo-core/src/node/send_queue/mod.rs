@@ -29,6 +29,9 @@ use crate::{
 /// record, so the operations that wait meanwhile share the next one.
 const STORE_REQUESTS: usize = 4;
 
+/// The most releases in flight. The runs of a drain exit one by one, and each would otherwise get a request of its own.
+const RELEASE_REQUESTS: usize = 2;
+
 /// A write counts as stuck after waiting this long.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
@@ -368,6 +371,15 @@ impl SendQueue {
         self.last
     }
 
+    /// Removes and returns the releases that may be sent now.
+    fn take_releases(&mut self) -> Vec<ChildId> {
+        let in_flight = self.open.values().filter(|open| matches!(open, Open::Release(_)));
+        if self.releases.is_empty() || in_flight.count() >= RELEASE_REQUESTS {
+            return Vec::new();
+        }
+        take_idle_claims(&mut self.releases, &self.open)
+    }
+
     /// Passes each request that flow control admits to `send`. A read or write has at most `len` records.
     pub(in crate::node) fn flush(
         &mut self,
@@ -379,11 +391,13 @@ impl SendQueue {
             send(self.open(open), request);
             self.charges.insert(self.last, charge);
         }
-        let releases = take_idle_claims(&mut self.releases, &self.open);
+
+        let releases = self.take_releases();
         if !releases.is_empty() {
             let keys = releases.iter().map(claim_key).collect();
             send(self.open(Open::Release(releases)), MembershipRequest::Release(keys));
         }
+
         let acquires = take_idle_claims(&mut self.acquires, &self.open);
         if !acquires.is_empty() {
             let keys = acquires.iter().map(claim_key).collect();
@@ -425,4 +439,30 @@ fn take_idle_claims(
         std::mem::take(claims).into_iter().partition(is_in_flight);
     claims.extend(waiting);
     free
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_behind_a_full_window_share_one_request() {
+        let mut queue = SendQueue::default();
+        let mut sent = Vec::new();
+        let mut flush = |queue: &mut SendQueue| {
+            queue.flush(256, false, |_, request| {
+                let MembershipRequest::Release(keys) = request else { panic!("{request:?}") };
+                sent.push(keys.len());
+            });
+        };
+
+        for number in 0..100 {
+            queue.release(format!("worker/{number}").parse().unwrap());
+            flush(&mut queue);
+        }
+        queue.close(queue.last_request());
+        flush(&mut queue);
+
+        assert_eq!(sent, [1, 1, 98]);
+    }
 }

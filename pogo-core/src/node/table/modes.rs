@@ -67,10 +67,20 @@ impl ModeCounts {
         }
     }
 
+    /// Iterates over the groups of `kind`.
+    fn of_kind<'a>(&'a self, kind: &'a Kind) -> impl Iterator<Item = (&'a Group, &'a Counts)> {
+        let first = Group {
+            kind: kind.clone(),
+            is_on_demand: false,
+            follows_kind: false,
+            follows_quorum: false,
+        };
+        self.0.range(first..).take_while(move |(group, _)| group.kind == *kind)
+    }
+
     /// Returns the number of children of `kind` that have not ended, including idle and paused ones.
     pub(in crate::node) fn count(&self, kind: &Kind) -> usize {
-        let groups = self.0.iter().filter(|(group, _)| group.kind == *kind);
-        groups.flat_map(|(_, counts)| counts).map(|(_, count)| count).sum()
+        self.of_kind(kind).flat_map(|(_, counts)| counts).map(|(_, count)| count).sum()
     }
 
     /// Returns whether the spec of any child names `mode`.
@@ -81,24 +91,33 @@ impl ModeCounts {
     /// Returns the modes of the children of `kind` that calls have created, each with its count.
     #[cfg(feature = "runtime")]
     pub(in crate::node) fn on_demand(&self, kind: &Kind) -> Counts {
-        let groups = self.0.iter().filter(|(it, _)| it.is_on_demand && it.kind == *kind);
+        let groups = self.of_kind(kind).filter(|(group, _)| group.is_on_demand);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 
     /// Returns the modes of the children that follow the mode of `kind`, each with its count.
     #[cfg(feature = "runtime")]
     pub(in crate::node) fn entities(&self, kind: &Kind) -> Counts {
-        let groups = self.0.iter().filter(|(it, _)| it.follows_kind && it.kind == *kind);
+        let groups = self.of_kind(kind).filter(|(group, _)| group.follows_kind);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 
-    /// Returns the modes of the singletons of each kind, each with its count.
+    /// Returns the modes of the singletons of `kind`, each with its count.
     #[cfg(feature = "runtime")]
-    pub(in crate::node) fn singletons(&self) -> BTreeMap<&Kind, Counts> {
-        let mut by_kind = BTreeMap::<_, Counts>::new();
-        for (group, counts) in self.0.iter().filter(|(it, _)| it.follows_quorum) {
-            by_kind.entry(&group.kind).or_default().extend(counts);
-        }
-        by_kind
+    pub(in crate::node) fn singletons(&self, kind: &Kind) -> Counts {
+        let groups = self.of_kind(kind).filter(|(group, _)| group.follows_quorum);
+        groups.flat_map(|(_, counts)| counts).copied().collect()
+    }
+
+    /// Iterates over the kinds that have a singleton in another mode than `mode`. A kind can occur twice.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn singletons_outside(
+        &self,
+        mode: Exclusivity,
+    ) -> impl Iterator<Item = &Kind> {
+        let groups = self.0.iter().filter(move |(group, counts)| {
+            group.follows_quorum && counts.iter().any(|(other, _)| *other != Some(mode))
+        });
+        groups.map(|(group, _)| &group.kind)
     }
 }

@@ -8,7 +8,7 @@ fn member_announces_every_feature_that_0_8_0_checks() {
     let published = solo.published[&OwnedKey::Metadata.to_key()].as_ref().unwrap();
     let features = wire::MetadataRecord::read(published).unwrap().features;
 
-    assert_eq!(features.len(), 25);
+    assert_eq!(features.iter().filter(|name| **name != "singleton-workers").count(), 25);
     assert_eq!(solo.node.inspect().members()[0].features, features);
 }
 

@@ -99,6 +99,9 @@ impl Node {
         let equivalent =
             known.filter(is_equivalent).map(|known| (known.stamp(), known.completion().cloned()));
 
+        let former = known.map(|known| known.version);
+        let is_list_update = known.is_some_and(|known| self.is_paced_update(known, &desired));
+
         self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
@@ -107,9 +110,19 @@ impl Node {
             self.with_child(id, |view| run::adopt_desired_version(view, former, completion));
         } else {
             let rejection = self.rejections.get(id).copied();
-            self.with_child(id, |view| run::reconsider_rejection(view, rejection));
+            self.with_child(id, |view| {
+                run::on_spec_changed(view, former, is_list_update);
+                run::reconsider_rejection(view, rejection);
+            });
         }
         Ok(())
+    }
+
+    /// Returns whether a list changed a child of a kind whose restarts are paced (R54).
+    fn is_paced_update(&self, known: &Desired, desired: &Desired) -> bool {
+        let is_paced =
+            desired.spec().is_some_and(|spec| self.config.paced_kinds.contains(&spec.kind));
+        is_paced && known.is_updated_by_list(desired)
     }
 
     fn merge_context<'a>(

@@ -41,7 +41,7 @@ pub(super) use self::timing_record::{Millis, TimingRecord};
 pub use self::trial_record::TrialStage;
 pub(super) use self::trial_record::{Fault, TrialRecord};
 pub(super) use self::view_record::{LossesView, QuorumView, ViewRecord};
-use super::StopDelay;
+use super::{LastFailure, StopDelay};
 use crate::{
     history::Branch,
     id::{BootId, ChildId, FencingToken, MemberName, SetName, StateSequence},
@@ -262,9 +262,12 @@ pub(super) struct More {
     /// Whether all recent failures were on other members (R31). Encoded after `stop`, and only if true.
     #[serde(skip)]
     pub(super) are_failures_inherited: bool,
-    /// The number of successive failures if it exceeds the report's count, and otherwise 0 (R30). Encoded last, and only if not 0.
+    /// The number of successive failures if it exceeds the report's count, and otherwise 0 (R30). Encoded next, and only if not 0.
     #[serde(skip)]
     pub(super) successive_failures: u32,
+    /// The latest failure. Encoded last, and only if present.
+    #[serde(skip)]
+    pub(super) last_failure: Option<LastFailure>,
 }
 
 /// The reason in the report of a child that waits for its turn to start (R52). Members compare it, so it must not change.
@@ -300,8 +303,10 @@ impl Report {
         let Some(more) = &self.more else { return Ok(report) };
         let mut report = Vec::from(report);
         let head = (more, more.stop.is_open_ended(), more.offer);
-        let appended = if more.successive_failures > 0 {
-            let failures = (more.are_failures_inherited, more.successive_failures);
+        let failures = (more.are_failures_inherited, more.successive_failures);
+        let appended = if let Some(last) = &more.last_failure {
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, failures, last), &mut report)
+        } else if more.successive_failures > 0 {
             postcard::to_extend(&(head, &more.unhealthy, more.stop, failures), &mut report)
         } else if more.are_failures_inherited {
             postcard::to_extend(&(head, &more.unhealthy, more.stop, true), &mut report)
@@ -329,7 +334,8 @@ impl Report {
             let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (are_failures_inherited, rest) =
                 postcard::take_from_bytes(rest).unwrap_or_default();
-            let successive_failures = postcard::from_bytes(rest).unwrap_or_default();
+            let (successive_failures, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let last_failure = postcard::from_bytes(rest).ok();
 
             report.more = Some(Box::new(More {
                 stop,
@@ -337,6 +343,7 @@ impl Report {
                 unhealthy,
                 are_failures_inherited,
                 successive_failures,
+                last_failure,
                 ..more
             }));
         }
@@ -363,6 +370,10 @@ impl Report {
     /// Returns the failure message. See [`More::failure`].
     pub(super) fn failure(&self) -> Option<&String> {
         self.more.as_ref()?.failure.as_ref()
+    }
+
+    pub(super) fn last_failure(&self) -> Option<&LastFailure> {
+        self.more.as_ref()?.last_failure.as_ref()
     }
 
     /// Returns how often the child has failed, either recently or in succession.

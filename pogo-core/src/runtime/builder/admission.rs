@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{compatibility, durability, non_voters};
+use super::{compatibility, durability, non_voters, worker_mode};
 use crate::{
+    id::Kind,
     membership::{Membership, Role},
     memory,
     runtime::{error::StartError, handle::supervisor::Supervisor, operations::shards},
@@ -19,6 +20,8 @@ pub(super) struct Admission {
     pub(super) protects_state: bool,
     /// Whether the member has exclusive children, and its operator has not accepted best-effort claims.
     pub(super) checks_claims: bool,
+    /// The kinds of workers that are singletons only by default.
+    pub(super) default_workers: Vec<Kind>,
 }
 
 impl Admission {
@@ -35,7 +38,15 @@ impl Admission {
             durability::admit(&member.access(), &*self.membership).await?;
         }
         if self.checks_claims {
-            durability::check_claims(&*self.membership)?;
+            durability::check_claims(&*self.membership)
+                .map_err(|error| worker_mode::explain(error, self.default_workers.first()))?;
+        }
+        if let Some(quorum) =
+            self.membership.capabilities().quorum.filter(|_| self.role != Role::Client)
+        {
+            for kind in &self.default_workers {
+                worker_mode::admit(member, kind, quorum.get()).await?;
+            }
         }
 
         shards::admit(member, backend).await

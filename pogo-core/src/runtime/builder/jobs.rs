@@ -3,12 +3,14 @@
 use std::{fmt::Display, mem, sync::Arc, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
 
-use super::Builder;
+use super::{
+    Builder,
+    job::{Job, JobSettings, Source, sole_child},
+};
 use crate::{
     backend::Backends,
-    id::{IdError, Kind},
+    id::Kind,
     runtime::{
         child::{
             context::ChildContext,
@@ -16,16 +18,19 @@ use crate::{
             function::{IntoExit, cancel_at_stop},
         },
         error::StartError,
-        operations::polled_list::{Poller, poller_name},
+        operations::{
+            polled_list::{Poller, poller_name},
+            query::Query,
+        },
     },
-    spec::{Args, ChildSpec, Exclusivity},
+    spec::ChildSpec,
 };
 
 /// # Run a common job
 impl<B: Backends> Builder<B> {
     /// Runs `function` on one member at a time, and restarts it if it fails or returns. Every member makes the same call.
     ///
-    /// `name` is the id of the child, its kind and its [declared set](Self::declare). Its mode is [`Exclusivity::Singleton`], so
+    /// `name` is the id of the child, its kind and its [declared set](Self::declare). Its mode is [`Singleton`](crate::spec::Exclusivity::Singleton), so
     /// [`start`](Self::start) fails if the backend cannot prevent a second instance. Other children keep their mode.
     ///
     /// A stop request cancels the function at its next await point. The function instead gets its grace period if it has a state type,
@@ -53,20 +58,18 @@ impl<B: Backends> Builder<B> {
         Fut: Future<Output: IntoExit> + Send + 'static,
         S: 'static,
     {
-        match sole_child(name) {
-            Ok(spec) => self
-                .job_fn(name, move |(): (), cx: ChildContext<S>| {
-                    cancel_at_stop(cx.clone(), function(cx))
-                })
-                .declare(name, [spec.exclusivity(Exclusivity::Singleton)]),
-            Err(error) => self.with_error(error.into()),
-        }
+        self.job_with_state(Job::singleton(name), move |(), cx| function(cx))
     }
 
     /// Runs `function` for each element that `load` returns, such as the rows of a query. Every member makes the same call.
     ///
     /// The call registers `function`, which stops like that of a [`singleton`](Self::singleton). It then calls
     /// [`declare_from`](Self::declare_from), which has the rules for the list.
+    ///
+    /// Each worker is a singleton, unless [`configure`](Self::configure) or [`exclusivity`](Self::exclusivity) names a mode. If rows
+    /// change, their workers take turns to restart. [`job`](Self::job) also takes the workers' settings.
+    ///
+    /// If the function is a closure that uses `?`, the compiler cannot infer its error type. Pass such a closure to `job`.
     ///
     /// # Examples
     /// ```
@@ -92,14 +95,43 @@ impl<B: Backends> Builder<B> {
         E: Into<ChildError>,
         S: 'static,
     {
-        self.job_fn(kind, move |row, cx: ChildContext<S>| {
-            cancel_at_stop(cx.clone(), function(row, cx))
-        })
-        .declare_from(kind, interval, load)
+        self.job_with_state(Job::for_rows(kind, interval, load), function)
     }
 
-    /// Keeps one child of `kind` for each element that `load` returns. Use it with [`kind`](Self::kind), for example if the
-    /// children [answer calls](crate::runtime::Supervisor::named).
+    /// Runs `function` for each child that `job` declares. Every member makes the same call.
+    ///
+    /// [`singleton`](Self::singleton) and [`tasks_from`](Self::tasks_from) are short forms of this method, and describe how the
+    /// function stops. Here it must return [`Exit`], so a closure needs no type annotations. [`Job`] has an example.
+    pub fn job<T, Fut>(
+        self,
+        job: Job<T>,
+        function: impl Fn(T, ChildContext) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = Exit> + Send + 'static,
+        T: DeserializeOwned + Send + 'static,
+    {
+        self.job_with_state(job, function)
+    }
+
+    /// Like [`job`](Self::job), for a function that [stores state](ChildContext::checkpoint) of the type `S`, or has another return type.
+    pub fn job_with_state<T, S, Fut>(
+        self,
+        job: Job<T>,
+        function: impl Fn(T, ChildContext<S>) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output: IntoExit> + Send + 'static,
+        T: DeserializeOwned + Send + 'static,
+        S: 'static,
+    {
+        self.add_job(job, move |row, cx: ChildContext<S>| {
+            cancel_at_stop(cx.clone(), function(row, cx))
+        })
+    }
+
+    /// Keeps one child of `kind` for each element that `load` returns. Use it with [`kind`](Self::kind), for children
+    /// that you write by hand.
     ///
     /// An element is the argument of the child `<kind>/<key>` in the set `kind`. Its *key* is the text that it displays, which
     /// must not change with its other fields. Elements are stored as JSON that operators can read, so leave out secrets.
@@ -119,7 +151,7 @@ impl<B: Backends> Builder<B> {
     /// | An operator stops or replaces a child | The next poll undoes that. Pause the child or the poller instead |
     /// | A frozen or partitioned poller returns | Its outdated list can apply until the next poll |
     pub fn declare_from<T, E, Rows>(
-        mut self,
+        self,
         kind: &str,
         interval: Duration,
         load: impl Fn() -> Rows + Send + Sync + 'static,
@@ -129,13 +161,17 @@ impl<B: Backends> Builder<B> {
         T: Display + Serialize,
         E: Into<ChildError>,
     {
+        self.poll(kind, interval, Query::of(load))
+    }
+
+    fn poll(mut self, kind: &str, interval: Duration, query: Query) -> Self {
         if interval.is_zero() {
             let setting = "the interval of `tasks_from` or `declare_from`";
             return self.with_error(StartError::Setting { setting, reason: "must not be zero" });
         }
 
         match Kind::new(kind) {
-            Ok(kind) => self.pollers.push(Poller::new(kind, interval, load)),
+            Ok(kind) => self.pollers.push(Poller::new(kind, interval, query)),
             Err(error) => return self.with_error(error.into()),
         }
         self
@@ -156,7 +192,7 @@ impl<B: Backends> Builder<B> {
     /// ```
     /// # use pogo_core::{runtime::{Builder, MemoryOnly}, spec::Exclusivity};
     /// # fn example(builder: Builder<MemoryOnly>) -> Builder<MemoryOnly> {
-    /// builder.configure("feed", |spec| spec.exclusivity(Exclusivity::Singleton).spread("feeds"))
+    /// builder.configure("feed", |spec| spec.exclusivity(Exclusivity::Available).spread("feeds"))
     /// # }
     /// ```
     pub fn configure(
@@ -168,16 +204,35 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Registers the function of a job, whose spawned work ends with it.
-    pub(super) fn job_fn<A, S, F, Fut>(mut self, kind: &str, function: F) -> Self
+    /// Registers the function of a job, whose spawned work ends with it, and declares its children.
+    pub(super) fn add_job<T, S, F, Fut>(mut self, job: Job<T>, function: F) -> Self
     where
-        F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
+        F: Fn(T, ChildContext<S>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Exit> + Send + 'static,
-        A: DeserializeOwned + Send + 'static,
+        T: DeserializeOwned + Send + 'static,
         S: 'static,
     {
-        self.jobs.insert(kind.to_owned());
-        self.kind_fn(kind, function)
+        let Job { name, source, settings, .. } = job;
+        let JobSettings { configure, max_starts, is_isolated, shares_runtime, has_schedule } =
+            settings;
+
+        self.jobs.insert(name.clone());
+        self.settings.extend(configure.into_iter().map(|configure| (name.clone(), configure)));
+        self.start_limits.extend(max_starts.map(|limit| (name.clone(), limit)));
+        self.isolated.extend(is_isolated.then(|| name.clone()));
+        self.sharing_jobs.extend(shares_runtime.then(|| name.clone()));
+        self.has_schedule |= has_schedule;
+        if !matches!(source, Source::Singleton(_)) {
+            self.config.paced_kinds.extend(Kind::new(name.as_str()).ok());
+        }
+
+        self = self.kind_fn(name.as_str(), function);
+        match source {
+            Source::Singleton(Ok(spec)) => self.declare(name, [spec]),
+            Source::List(Ok(specs)) => self.declare(name, specs),
+            Source::Query(interval, query) => self.poll(&name, interval, query),
+            Source::Singleton(Err(error)) | Source::List(Err(error)) => self.with_error(error),
+        }
     }
 
     /// Makes `start` fail with `error`, unless an earlier call was invalid too.
@@ -217,6 +272,7 @@ impl<B: Backends> Builder<B> {
         }
 
         self.apply_row_costs()?;
+        self.make_workers_singletons()?;
 
         for poller in mem::take(&mut self.pollers).into_iter().map(Arc::new) {
             if let Some(spec) = poller.placeholder() {
@@ -231,10 +287,4 @@ impl<B: Backends> Builder<B> {
         }
         Ok(self)
     }
-}
-
-/// Returns the spec of a child without arguments, whose id is its kind.
-fn sole_child(name: &str) -> Result<ChildSpec, IdError> {
-    let kind = Kind::new(name)?;
-    Ok(ChildSpec::of_kind(name.parse()?, kind, Args::from_value(&Value::Null)))
 }

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, mem, num::NonZeroU32};
 
 use super::Builder;
 use crate::{
-    LOG,
     backend::Backends,
     id::Kind,
     placement::cost_in,
@@ -14,15 +13,18 @@ use crate::{
     },
 };
 
+/// The load bound of a member that declares costs, and sets none.
+const DEFAULT_MAX_LOAD: f64 = 1.1;
+
 /// # Weigh workers and pace their starts
 impl<B: Backends> Builder<B> {
     /// Gives each child of a polled list the [cost](crate::spec::ChildSpec::cost) that `cost` computes from its element.
     ///
     /// `kind` is the name passed to [`tasks_from`](Self::tasks_from) or [`declare_from`](Self::declare_from), and `T` is the type of
-    /// that list's elements. Otherwise [`start`](Self::start) fails. Costs have an effect only with [`max_load`](Self::max_load).
+    /// that list's elements. Otherwise [`start`](Self::start) fails.
     ///
     /// A child keeps its cost until the new one differs by more than 25 %. A new cost restarts nothing. But each change of an
-    /// element's JSON does, so skip the fields that only `cost` reads.
+    /// element's JSON does, so skip the fields that only `cost` reads. [`Job::for_weighted_rows`](crate::runtime::Job::for_weighted_rows) needs no such care.
     ///
     /// # Examples
     /// ```
@@ -43,7 +45,6 @@ impl<B: Backends> Builder<B> {
     /// # fn example(builder: Builder<MemoryOnly>) -> Builder<MemoryOnly> {
     ///
     /// builder
-    ///     .max_load(1.1)
     ///     .tasks_from("tenant", Duration::from_secs(5), load_tenants, consume)
     ///     .cost_of("tenant", |tenant: &Tenant| tenant.size)
     /// # }
@@ -89,12 +90,12 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Passes the arguments of `cost_of` to the pollers, and warns if costs would have no effect.
+    /// Passes the arguments of `cost_of` to the pollers, and sets the load bound that costs need.
     pub(super) fn apply_row_costs(&mut self) -> Result<(), StartError> {
         for (kind, cost) in mem::take(&mut self.row_costs) {
             let poller = self.pollers.iter_mut().find(|poller| poller.kind.as_str() == kind);
             let outcome = match poller {
-                Some(poller) => poller.set_cost(cost),
+                Some(poller) => poller.query.set_cost(cost),
                 None => Err("no call of `tasks_from` or `declare_from` names it; for other children, pass `ChildSpec::cost` to `configure`".to_owned()),
             };
             outcome.map_err(|reason| StartError::KindSetting {
@@ -107,8 +108,8 @@ impl<B: Backends> Builder<B> {
         let mut specs = self.sets.values().flatten().chain(&self.children);
         let has_costs = self.pollers.iter().any(Poller::has_costs)
             || specs.any(|spec| cost_in(&spec.labels) > 1);
-        if has_costs && self.max_load.is_none() && !self.is_client {
-            tracing::warn!(target: LOG, "the costs of children have no effect without a load bound: call `max_load`, for example with 1.1");
+        if has_costs && !self.is_client {
+            self.max_load.get_or_insert(DEFAULT_MAX_LOAD);
         }
         Ok(())
     }

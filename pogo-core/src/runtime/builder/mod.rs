@@ -7,9 +7,11 @@ mod compatibility;
 mod durability;
 mod early_start;
 mod isolation;
+pub(super) mod job;
 mod jobs;
 mod load;
 mod non_voters;
+mod worker_mode;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,11 +27,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use self::admission::Admission;
+use self::{admission::Admission, job::Job};
 use crate::{
     backend::{self, Backend, Backends, Naming, is_loss_accepted},
     host::HostConfig,
-    id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
+    id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
     memory,
     node::{AllowList, Config, Consistency, RestartPolicy, is_long_enough_a_lease},
@@ -44,7 +46,7 @@ use crate::{
             process_abort::AbortPolicy,
             requirements::Requirements,
             session::Joiner,
-            startup::{Plan, launch},
+            startup::{Plan, launch, launch_on_current_runtime},
         },
         error::StartError,
         handle::{
@@ -56,9 +58,9 @@ use crate::{
             polled_list::{Configure, Poller},
             row_cost::RowCost,
         },
-        primitives::clock::SystemClock,
+        primitives::{clock::SystemClock, paused_clock::PausedClock},
     },
-    spec::{Args, ChildSpec, Exclusivity, check_labels, limits},
+    spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
 
 /// Configures and starts a [`Supervisor`]. Only a scope and a backend are required.
@@ -68,7 +70,7 @@ use crate::{
 /// | Select the cluster | [`backend`](Self::backend) |
 /// | Run a function once in the cluster | [`singleton`](Self::singleton) |
 /// | Run a function once for each element of a list | [`tasks`](Self::tasks) for a fixed list, [`tasks_from`](Self::tasks_from) for a query |
-/// | Give such functions their own settings | [`configure`](Self::configure) |
+/// | Give such functions their own settings | [`job`](Self::job), or [`configure`](Self::configure) by name |
 /// | Change what happens to the tasks that a function spawns through tokio | [`isolate`](Self::isolate), [`share_runtime`](Self::share_runtime) |
 /// | Place workers by their size, and pace their starts | [`cost_of`](Self::cost_of), [`max_starts`](Self::max_starts) |
 /// | Register the code of a kind | [`kind`](Self::kind) for a type, [`kind_fn`](Self::kind_fn) for a function |
@@ -96,6 +98,7 @@ use crate::{
 /// # }
 /// ```
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct Builder<B> {
     scope: String,
     cluster: Option<String>,
@@ -107,6 +110,12 @@ pub struct Builder<B> {
     pollers: Vec<Poller>,
     /// The modes that `configure` gives to polled lists.
     polled_modes: Vec<Exclusivity>,
+    /// The kinds of workers that are singletons only by default.
+    default_workers: Vec<Kind>,
+    /// Whether `exclusivity` was called.
+    has_named_mode: bool,
+    /// Whether a job runs on a schedule.
+    has_schedule: bool,
     /// The arguments of each call of `configure`.
     settings: Vec<(String, Configure)>,
     /// The argument of each call of `isolate`.
@@ -225,6 +234,9 @@ impl<B: Backends> Builder<B> {
     /// Children run on the current tokio runtime, unless their kind is [isolated](Self::isolate). Use
     /// [`Supervisor::ready`] to wait until the member is active.
     ///
+    /// In a test whose tokio clock is paused, a member on `memory://` runs in that virtual time. A member of a named in-memory
+    /// cluster does so only if it has a scheduled job, and otherwise keeps its own clock.
+    ///
     /// On a store, a process that restarts after a crash joins only once the lease of its predecessor has expired. This
     /// method checks the member and returns without that wait, so that a service can answer HTTP. Requests then wait for the
     /// join, and their timeouts begin after it. If the join still fails, the member stops, and
@@ -243,6 +255,8 @@ impl<B: Backends> Builder<B> {
     /// Dropping the future stops everything that it started.
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
         let has_own_startup = self.has_own_startup;
+        let has_schedule = self.has_schedule;
+        let is_private = matches!(&self.source, Some(Source::Url(url)) if url.trim_end_matches('/') == "memory:");
         let (mut plan, admission) = self.plan_with_admission()?;
         let role = admission.role;
         let backend = admission.membership.name();
@@ -254,7 +268,13 @@ impl<B: Backends> Builder<B> {
             }
         }
 
-        let (inner, joined) = match launch(plan).await {
+        let may_follow_pause = backend == memory::NAME && (has_schedule || is_private);
+        let launched = match may_follow_pause.then(PausedClock::of_current_runtime).flatten() {
+            Some(clock) => launch_on_current_runtime(plan, Arc::new(clock)).await,
+            None => launch(plan).await,
+        };
+
+        let (inner, joined) = match launched {
             Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
                 return Err(StartError::NoCluster { backend, waited });
             }
@@ -287,7 +307,8 @@ impl<B: Backends> Builder<B> {
     ///
     /// The call registers `function` as [`kind_fn`](Self::kind_fn) does, and [declares](Self::declare) the set `kind` with
     /// one child `<kind>/<element>` for each element. A rolling deploy can therefore change the list. An empty list stops
-    /// all children of the set.
+    /// all children of the set. Each child is a singleton, unless [`configure`](Self::configure) or
+    /// [`exclusivity`](Self::exclusivity) names a mode.
     ///
     /// Each element is stored as JSON, and `function` receives it decoded. A list of `&str` thus suits a function that takes
     /// a `String`. [`start`](Self::start) fails in these cases:
@@ -326,11 +347,7 @@ impl<B: Backends> Builder<B> {
         A: DeserializeOwned + Send + 'static,
         S: 'static,
     {
-        let specs = args.into_iter().map(|arg| task_spec(kind, &arg));
-        match specs.collect::<Result<Vec<_>, _>>() {
-            Ok(specs) => self.job_fn(kind, function).declare(kind, specs),
-            Err(error) => self.with_error(error),
-        }
+        self.add_job(Job::for_list(kind, args), function)
     }
 
     /// Registers a child kind. `child` holds the resources that all children of this kind share on
@@ -417,11 +434,13 @@ impl<B: Backends> Builder<B> {
 
 /// # Prevent duplicate instances
 impl<B: Backends> Builder<B> {
-    /// Sets the exclusivity of children whose spec does not set one. Defaults to `Available`.
+    /// Sets the exclusivity of children whose spec does not set one. Without this call, workers are singletons, and children that you
+    /// write by hand are `Available`.
     ///
     /// [`Exclusivity::Singleton`] prevents duplicates on every backend. This member writes it into the specs that it stores.
     pub const fn exclusivity(mut self, exclusivity: Exclusivity) -> Self {
         self.config.exclusivity = exclusivity;
+        self.has_named_mode = true;
         self
     }
 
@@ -505,11 +524,11 @@ impl<B: Backends> Builder<B> {
 /// # Balance and move children
 impl<B: Backends> Builder<B> {
     /// Limits every member to `factor` times its weighted share of the load, rounded up. The load is the sum of the
-    /// children's [costs](ChildSpec::cost), which default to 1.
+    /// children's [costs](ChildSpec::cost), which default to 1. The shards of entities have a separate load with the same bound.
     /// `factor` is from 1 to 100; 1.0 gives the most even load, and 1.25 causes fewer moves.
     ///
-    /// With a bound, a running child moves only to restore the balance. By default there is no
-    /// bound, and the hash of a child's id determines its member.
+    /// With a bound, a running child moves only to restore the balance. The default is 1.1 if this builder
+    /// declares costs. Otherwise there is no bound, and the hash of a child's id determines its member.
     ///
     /// The bound counts all kinds together. To distribute one kind evenly, use [`ChildSpec::spread`].
     ///
@@ -641,6 +660,9 @@ impl<B: Backends> Builder<B> {
             sets: BTreeMap::new(),
             pollers: Vec::new(),
             polled_modes: Vec::new(),
+            default_workers: Vec::new(),
+            has_named_mode: false,
+            has_schedule: false,
             settings: Vec::new(),
             isolated: Vec::new(),
             jobs: BTreeSet::new(),
@@ -682,6 +704,7 @@ impl<B: Backends> Builder<B> {
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
+        self.check_role_for_workers()?;
         let admission = self.admission(&backend, &kinds, &sets);
         let requirements = self.requirements(&backend, &sets, admission.protects_state);
         self.config.request_timeout = self
@@ -882,6 +905,7 @@ impl<B: Backends> Builder<B> {
                 && !self.is_client
                 && !is_loss_accepted(&capabilities),
             checks_claims: !self.config.accept_best_effort_claims && self.needs_claims(sets),
+            default_workers: self.default_workers.clone(),
         }
     }
 
@@ -900,8 +924,12 @@ impl<B: Backends> Builder<B> {
         // Without a store, a name identifies a voter and its disk.
         let has_store = membership.capabilities().lease_ttl.is_some();
 
+        let refusal = self.check_exclusivity(membership, sets).err();
+        let refusal =
+            refusal.map(|error| worker_mode::explain(error, self.default_workers.first()));
+
         Requirements {
-            unmet: self.check_exclusivity(membership, sets).err().or(loss_risk),
+            unmet: refusal.or(loss_risk),
             may_change_name: has_store && self.name.is_none() && backend.name.is_none(),
             needs_claims: self.needs_claims(sets),
             needs_calls: self.is_client || !self.config.entities.is_empty(),
@@ -916,6 +944,7 @@ impl<B: Backends> Builder<B> {
         std::iter::once(self.config.exclusivity)
             .chain(children.filter_map(|child| child.exclusivity))
             .chain(self.polled_modes.iter().copied())
+            .chain(self.default_workers.iter().map(|_| Exclusivity::Singleton))
             .chain(of_entities.filter(|mode| *mode == Exclusivity::Singleton))
     }
 
@@ -970,17 +999,6 @@ impl<B: Backends> Builder<B> {
             }
         }
         Ok(())
-    }
-}
-
-/// Returns the spec of the child `<kind>/<arg>`.
-fn task_spec(kind: &str, arg: &(impl fmt::Display + Serialize)) -> Result<ChildSpec, StartError> {
-    let kind = Kind::new(kind)?;
-    let id = format!("{kind}/{arg}");
-    let id = id.parse::<ChildId>().map_err(|source| StartError::TaskId { id, source })?;
-    match Args::new(arg) {
-        Ok(args) => Ok(ChildSpec::of_kind(id, kind, args)),
-        Err(error) => Err(StartError::Child { id, source: error.into() }),
     }
 }
 

@@ -104,6 +104,7 @@ impl CheckpointError {
 /// | Wake up at a given time | [`set_alarm`](Self::set_alarm), [`alarm`](Self::alarm) |
 /// | Spawn work that ends with this run | [`spawn`](Self::spawn), [`spawn_blocking`](Self::spawn_blocking) |
 /// | Call a client that other code uses too | [`shared`](Self::shared) |
+/// | Show an error that the child has handled | [`report_failure`](Self::report_failure) |
 /// | Be restarted after a hang | [`watchdog`](Self::watchdog) |
 /// | Call or start other children | [`supervisor`](Self::supervisor) |
 ///
@@ -127,7 +128,7 @@ impl CheckpointError {
 /// }
 /// ```
 pub struct ChildContext<S = ()> {
-    pub(super) run: Arc<Run>,
+    pub(in crate::runtime) run: Arc<Run>,
     state: PhantomData<fn(S) -> S>,
 }
 
@@ -175,8 +176,8 @@ impl<S> ChildContext<S> {
 
     /// Marks the child as busy, so that it is not moved until the returned guard is dropped.
     ///
-    /// Rebalancing waits indefinitely, and a drain waits until its deadline. A guard does not delay
-    /// any other stop, such as a termination, a replacement or the loss of a lease. If several guards
+    /// Rebalancing waits indefinitely, and a drain waits until its deadline. A worker whose row has changed restarts
+    /// after at most an hour. A guard does not delay any other stop, such as a termination or the loss of a lease. If several guards
     /// overlap, the child is busy until the last one is dropped.
     ///
     /// Taking a guard involves no network traffic. On a draining member, a child that is not

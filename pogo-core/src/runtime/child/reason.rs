@@ -2,14 +2,16 @@
 
 use std::{any::Any, error::Error};
 
+use super::failure::CustomerMark;
+
 /// Maximum length of an error or panic message, in bytes. The message is sent to every member.
 const REASON_BYTES: usize = 256;
 
 /// Formats an error and its sources, outermost first.
-pub(in crate::runtime) fn error_text(error: &(dyn Error + Send + Sync)) -> String {
+pub fn error_text(error: &(dyn Error + Send + Sync)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
-    while let Some(cause) = source {
+    while let Some(cause) = source.filter(|cause| !cause.is::<CustomerMark>()) {
         text.push_str(": ");
         text.push_str(&cause.to_string());
         source = cause.source();

@@ -31,6 +31,7 @@ use super::{
     blocking::Closures,
     busy::Guards,
     checkpoints::{self, Checkpoints},
+    failure::is_customers,
     fence::{Fence, Fenced},
     health::{Condition, Explanations},
     isolation,
@@ -542,7 +543,12 @@ impl Run {
                 }
                 (None, Ok(())) => ExitReason::Aborted,
                 (Some(Ok(Err(why))), Ok(())) => ExitReason::Unstartable(shorten(why)),
-                (Some(Ok(Ok(Err(error)))), Ok(())) => ExitReason::Failed(error_text(&*error)),
+                (Some(Ok(Ok(Err(error)))), Ok(())) => {
+                    if is_customers(&*error) {
+                        self.report_failure(&error);
+                    }
+                    ExitReason::Failed(error_text(&*error))
+                }
                 (Some(Ok(Ok(Ok(())))), Ok(())) => ExitReason::Normal,
             })
         })

@@ -545,6 +545,9 @@ impl RunTable {
             }
             Notice::AlarmFailed(run) => Input::ChildFailedAlarm { child: child_of(run)?, run },
             Notice::Served(run) => Input::ChildServed { child: child_of(run)?, run },
+            Notice::Failure { run, reason, is_customers } => {
+                Input::ChildReportsFailure { child: child_of(run)?, run, reason, is_customers }
+            }
             Notice::Host(notice) => return self.notify_host(now, *notice),
             Notice::Checked(spec, result) => Input::ChildChecked { spec, result },
             // A driver handles these itself, with a rate limit.

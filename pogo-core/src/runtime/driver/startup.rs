@@ -112,13 +112,33 @@ pub(in crate::runtime) async fn launch_in_virtual_time(
     plan.joiner.join.boot =
         BootId::from_random(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
     plan.joiner.seed = rng.next_u64();
+
+    // A simulated start makes no checks.
+    join_without_thread(plan, clock, |_, _| false).await
+}
+
+/// Like [`launch`], but the driver is a task of the current runtime, so that a paused clock cannot advance while it has work.
+pub(in crate::runtime) async fn launch_on_current_runtime(
+    plan: Plan,
+    clock: Arc<dyn Clock>,
+) -> Result<Launched, StartError> {
+    let (inner, driver) = Box::pin(join_without_thread(plan, clock, may_be_refused)).await?;
+    tokio::spawn(driver);
+    Ok((inner, None))
+}
+
+async fn join_without_thread(
+    mut plan: Plan,
+    clock: Arc<dyn Clock>,
+    awaits_checks: fn(&Plan, &Session) -> bool,
+) -> Result<(Inner, BoxFuture<'static, ()>), StartError> {
     plan.joiner.join.clock = Arc::clone(&clock);
     plan.clock = Arc::clone(&clock);
 
     let session = plan.requirements.join(&mut plan.joiner).await?;
-    // A start in virtual time makes no checks.
+    let awaits_checks = awaits_checks(&plan, &session);
     let (unjoined, inner) =
-        Unjoined::new(plan, DeadlineWatch::default(), false, Some(MemberClock(clock)));
+        Unjoined::new(plan, DeadlineWatch::default(), awaits_checks, Some(MemberClock(clock)));
     Ok((inner, unjoined.into_driver(session).run().map(drop).boxed()))
 }
 

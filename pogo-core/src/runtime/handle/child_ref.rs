@@ -241,6 +241,15 @@ pub fn with_protocol<C: Callable, P: Callable>(child: ChildRef<C>) -> ChildRef<P
     ChildRef { router, id, spec, entity, is_sharded, kind, protocol: PhantomData }
 }
 
+/// Returns a reference whose calls have the types of `C`, and need a child of `kind`.
+pub fn reference_to<C: Callable>(
+    member: &Supervisor<()>,
+    id: ChildId,
+    kind: &'static str,
+) -> ChildRef<C> {
+    ChildRef { kind, ..member.child_ref(id) }
+}
+
 /// Sends a relay's request to the entity `spec`, in either home.
 ///
 /// # Errors

@@ -28,6 +28,10 @@ use crate::{
 /// An item of the [`Events`] stream.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[cfg_attr(
+    target_pointer_width = "64",
+    expect(clippy::large_enum_variant, reason = "nearly every item is an event")
+)]
 pub enum EventItem {
     /// The full current state, which replaces any state built from earlier items. Sent first, and
     /// after each `Lagged`.

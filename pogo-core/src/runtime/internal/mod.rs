@@ -48,21 +48,24 @@ use super::{
         batch,
         supervisor::{Batch, Supervisor},
     },
-    operations::{list_sources, polled_list::Poller, removed_kinds},
+    operations::{list_sources, polled_list::Poller, query::Query, removed_kinds},
 };
 pub use super::{
-    builder::with_own_startup,
+    builder::{job::with_schedule, with_own_startup},
     child::{
         entity_support::{
             CommitKind, EntitySettings, commit, confirm, inherited, is_confirmed,
             report_dead_letter, report_failed_handler, with_state,
         },
+        failure::is_customers,
         mailbox::reply::allow_stop,
+        protocol::Protocol,
+        reason::error_text,
     },
     driver::slow_failover::failover_notices,
     handle::{
         calls::{long_poll, noting_loss},
-        child_ref::{of_entity, with_protocol},
+        child_ref::{of_entity, reference_to, with_protocol},
         entity_support::{
             boot, detached, entity_activity, extension, failover_time, meter_entity, now, sleep,
         },
@@ -84,6 +87,7 @@ pub use super::{
     operations::{
         deploy_records::{deploy_record, deploy_records, replace_deploy_record},
         missing_proof::proof_notices,
+        poll_requests::poll_now,
         reachability::unreachable_members,
         snapshot::{
             replacement::set_raw_state,
@@ -168,7 +172,7 @@ pub async fn poll_list<T: Display + Serialize, Rows>(
 where
     Rows: Future<Output = Result<Vec<T>, ChildError>> + Send + 'static,
 {
-    Arc::new(Poller::new(Kind::new(kind)?, interval, load)).run(cx).await
+    Arc::new(Poller::new(Kind::new(kind)?, interval, Query::of(load))).run(cx).await
 }
 
 /// Returns the meter for the scheduled runs on `member`.

@@ -48,6 +48,8 @@ pub(in crate::runtime) enum Notice {
     AlarmFailed(RunId),
     /// The run has failed, but had served requests.
     Served(RunId),
+    /// The run reports a failure. It may continue.
+    Failure { run: RunId, reason: String, is_customers: bool },
     /// The result of checking whether this member can run a spec. It belongs to no run.
     Checked(Arc<ChildSpec>, Result<(), String>),
     /// A problem that does not end the run.
@@ -99,6 +101,7 @@ impl Notice {
             | Self::AlarmFailed(run)
             | Self::Served(run)
             | Self::Ending(run)
+            | Self::Failure { run, .. }
             | Self::Requests { run, .. } => Some(*run),
             Self::Checked(..) | Self::Problem(_) | Self::Host(_) => None,
         }

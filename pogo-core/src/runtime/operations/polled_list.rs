@@ -2,21 +2,20 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Display,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::{TryFuture, TryFutureExt as _, future::BoxFuture};
-use serde::Serialize;
 use serde_json::Value;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     apply::{self, ApplyError, ApplyOptions, Caller},
     list_sources::overriding_declarer,
-    row_cost::{RowCost, RowType, keep_similar_costs},
+    poll_requests::Requests,
+    query::{Query, Row},
+    row_cost::keep_similar_costs,
 };
 use crate::{
     LOG,
@@ -28,16 +27,11 @@ use crate::{
     },
     placement::cost_in,
     runtime::{
-        child::{
-            context::ChildContext,
-            definition::{ChildError, Exit},
-            function::cancel_at_stop,
-            reason::error_text,
-        },
+        child::{context::ChildContext, definition::Exit, reason::error_text},
         error::Stopped,
         handle::supervisor::Supervisor,
     },
-    spec::{Args, ChildSpec, SpecError, limits},
+    spec::{Args, ChildSpec, Exclusivity, limits},
 };
 
 /// A query may take this long, or one interval if that is longer.
@@ -53,18 +47,6 @@ pub(in crate::runtime) fn poller_name(kind: &str) -> String {
 /// Changes the settings of a spec.
 pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
 
-type Query =
-    Box<dyn Fn(Option<RowCost>) -> BoxFuture<'static, Result<Vec<Row>, ChildError>> + Send + Sync>;
-
-/// An element of the list that a query returns. Under this name it is known to be `'static`, which callers do not have to state.
-type Element<Fut> = <<Fut as TryFuture>::Ok as IntoIterator>::Item;
-
-struct Row {
-    key: String,
-    args: Result<Args, SpecError>,
-    cost: Option<u16>,
-}
-
 /// The children that a query asks for.
 #[derive(Default)]
 struct List {
@@ -72,11 +54,11 @@ struct List {
     /// The children whose row is invalid. They stay as they are.
     keep: Vec<ChildId>,
     /// The first invalid row.
-    invalid: Option<PollError>,
+    invalid: Option<Problem>,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum PollError {
+enum Problem {
     #[error("the query has failed, so the last list stays in effect: {0}")]
     Query(String),
     #[error("the row {key:?} is ignored: {reason}")]
@@ -95,56 +77,31 @@ pub(in crate::runtime) struct Poller {
     /// The kind of the listed children, which also names their set.
     pub(in crate::runtime) kind: Kind,
     pub(in crate::runtime) settings: Vec<Configure>,
+    pub(in crate::runtime) query: Query,
+    /// Whether a worker is a singleton unless the settings name its mode.
+    pub(in crate::runtime) defaults_to_singleton: bool,
     interval: Duration,
-    query: Query,
-    row_type: RowType,
-    cost: Option<RowCost>,
 }
 
 impl Poller {
-    pub(in crate::runtime) fn new<Fut>(
-        kind: Kind,
-        interval: Duration,
-        load: impl Fn() -> Fut + Send + Sync + 'static,
-    ) -> Self
-    where
-        Fut: TryFuture<Ok: IntoIterator, Error: Into<ChildError>> + Send + 'static,
-        Element<Fut>: Display + Serialize,
-    {
-        let query: Query = Box::new(move |cost| {
-            let loading = load().map_err(Into::<ChildError>::into);
-            Box::pin(async move {
-                let elements = loading.await?;
-                let to_row = |element: Element<Fut>| Row {
-                    key: element.to_string(),
-                    args: Args::new(&element),
-                    cost: cost.as_ref().and_then(|cost| cost.of(&element)),
-                };
-                Ok(elements.into_iter().map(to_row).collect())
-            })
-        });
-
-        let row_type = RowType::of::<Element<Fut>>();
-        Self { kind, settings: Vec::new(), interval, query, row_type, cost: None }
-    }
-
-    /// Fails with a description if `cost` takes another type of row.
-    pub(in crate::runtime) fn set_cost(&mut self, cost: RowCost) -> Result<(), String> {
-        cost.check(self.row_type)?;
-        self.cost = Some(cost);
-        Ok(())
+    pub(in crate::runtime) const fn new(kind: Kind, interval: Duration, query: Query) -> Self {
+        Self { kind, settings: Vec::new(), query, defaults_to_singleton: false, interval }
     }
 
     pub(in crate::runtime) fn has_costs(&self) -> bool {
-        self.cost.is_some() || self.placeholder().is_some_and(|spec| cost_in(&spec.labels) > 1)
+        self.query.has_costs() || self.placeholder().is_some_and(|spec| cost_in(&spec.labels) > 1)
     }
 
     /// Polls until the child is asked to stop. Its successor completes an interrupted change.
     pub(in crate::runtime) async fn run(self: Arc<Self>, cx: ChildContext) -> Exit {
-        cancel_at_stop(cx.clone(), Box::pin(self.keep_polling(cx))).await
+        tokio::select! {
+            biased;
+            exit = Box::pin(self.keep_polling(&cx)) => exit,
+            _ = cx.stopping() => Ok(()),
+        }
     }
 
-    async fn keep_polling(&self, cx: ChildContext) -> Exit {
+    async fn keep_polling(&self, cx: &ChildContext) -> Exit {
         let member = cx.supervisor()?;
         let set: SetName = self.kind.as_str().parse()?;
         let mut caller = Caller::Declaration;
@@ -152,6 +109,7 @@ impl Poller {
         let mut reported = None;
         let mut is_yielding = false;
         let mut retry = FIRST_RETRY;
+        let mut requests = Requests::default();
 
         loop {
             let outcome = self.poll(&member, &set, caller, &mut applied).await;
@@ -160,24 +118,30 @@ impl Poller {
             }
 
             let was_yielding = is_yielding;
-            is_yielding = matches!(outcome, Err(PollError::FixedList(_)));
+            is_yielding = matches!(outcome, Err(Problem::FixedList(_)));
             let mut problem = outcome.err().map(|error| error.to_string());
+            let superseded = applied.is_none().then_some("another poller has applied a list");
+            requests.answer(problem.as_deref().or(superseded));
+
             if let Some(reason) = problem.take_if(|_| is_yielding).filter(|_| !was_yielding) {
                 tracing::info!(target: LOG, set = %Escaped(&set), "{}", Escaped(reason));
             }
 
             if problem != reported {
-                report(&cx, &set, problem.as_deref());
+                report(cx, &set, problem.as_deref());
                 reported = problem;
             }
 
+            let mut delay = self.interval;
             if reported.is_none() && applied.is_some() {
                 retry = FIRST_RETRY;
-                sleep(self.interval).await;
             } else {
-                sleep(retry.min(self.interval)).await;
+                delay = delay.min(retry);
                 retry = retry.saturating_mul(2);
             }
+
+            let Some(next) = Requests::wait(cx, delay).await else { return Ok(()) };
+            requests = next;
         }
     }
 
@@ -188,13 +152,17 @@ impl Poller {
         set: &SetName,
         caller: Caller,
         applied: &mut Option<Manifest>,
-    ) -> Result<(), PollError> {
+    ) -> Result<(), Problem> {
         // The revision is read before the query. A poller that is frozen in between thus cannot supersede its successor's list.
         let name = set.clone();
         let stored = member.read(move |node| node.manifest(&name)).await?;
         let List { specs, keep, invalid } = self.list_of(self.load().await?, member);
         let mut specs = member.read(move |node| node.with_default_mode(specs)).await?;
-        if self.cost.is_some() {
+        if self.defaults_to_singleton {
+            let poller = poller_name(self.kind.as_str());
+            specs = member.read(move |node| as_singletons(node, &poller, specs)).await?;
+        }
+        if self.query.has_costs() {
             specs = member.read(move |node| keep_similar_costs(node, specs)).await?;
         }
 
@@ -202,7 +170,7 @@ impl Poller {
         let name = set.clone();
         if let Some(declarer) = member.read(move |node| overriding_declarer(node, &name)).await? {
             *applied = None;
-            return Err(PollError::FixedList(declarer));
+            return Err(Problem::FixedList(declarer));
         }
 
         let mut ours =
@@ -243,12 +211,12 @@ impl Poller {
         invalid.map_or(Ok(()), Err)
     }
 
-    async fn load(&self) -> Result<Vec<Row>, PollError> {
+    async fn load(&self) -> Result<Vec<Row>, Problem> {
         let limit = self.interval.max(QUERY_TIMEOUT);
-        let rows = timeout(limit, (self.query)(self.cost.clone()))
+        let rows = timeout(limit, self.query.run())
             .await
-            .map_err(|_elapsed| PollError::Query(format!("no result within {limit:?}")))?
-            .map_err(|error| PollError::Query(error_text(&*error)))?;
+            .map_err(|_elapsed| Problem::Query(format!("no result within {limit:?}")))?
+            .map_err(|error| Problem::Query(error_text(&*error)))?;
 
         if rows.len() > limits::SET_CHILDREN {
             return Err(ApplyError::TooManyChildren { count: rows.len() }.into());
@@ -277,7 +245,7 @@ impl Poller {
                     list.keep.extend(id);
                     // A long key would displace the reason from the report.
                     let key = format!("{key:.64}");
-                    list.invalid.get_or_insert(PollError::Row { key, reason });
+                    list.invalid.get_or_insert(Problem::Row { key, reason });
                 }
             }
         }
@@ -312,6 +280,22 @@ impl Poller {
         let id = ChildId::new(format!("{}/0", self.kind)).ok()?;
         catch_unwind(AssertUnwindSafe(|| self.configured(id, Args::from_value(&Value::Null)))).ok()
     }
+}
+
+/// Makes the workers singletons, unless their specs name a mode.
+///
+/// A poller of 0.8.0 would undo that, and restart all workers at once. So while such a member could run `poller`, the
+/// existing workers keep their mode.
+fn as_singletons(node: Inspect<'_>, poller: &str, mut specs: Vec<ChildSpec>) -> Vec<ChildSpec> {
+    let is_upgrading = node.has_older_runner(poller);
+
+    for spec in specs.iter_mut().filter(|spec| spec.exclusivity.is_none()) {
+        let has_no_mode = node.spec(&spec.id).is_some_and(|stored| stored.exclusivity.is_none());
+        if !(is_upgrading && has_no_mode) {
+            spec.exclusivity = Some(Exclusivity::Singleton);
+        }
+    }
+    specs
 }
 
 /// Returns whether the local copy of the set equals the list.

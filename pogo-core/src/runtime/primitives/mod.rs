@@ -7,5 +7,6 @@ pub(super) mod detached_log;
 pub(super) mod fifo_watch;
 #[cfg(test)]
 pub(super) mod manual_clock;
+pub(super) mod paused_clock;
 pub(super) mod seeded_select;
 pub(super) mod short_queue;

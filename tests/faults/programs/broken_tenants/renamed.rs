@@ -6,7 +6,7 @@ use pogo::ChildContext;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    database::{Database, Result, Tenant},
+    database::{Database, Result},
     files::Files,
 };
 
@@ -22,8 +22,12 @@ impl Database for Renamed {
     type State = Progress;
     type Subscription = (ChildContext<Progress>, File);
 
-    async fn tenants(self) -> Result<Vec<Tenant>> {
+    async fn tenants(self) -> Result<Vec<(String, u16)>> {
         self.0.tenants().await
+    }
+
+    async fn digests(self) -> Result<Vec<(String, String)>> {
+        self.0.digests().await
     }
 
     async fn batch(&self, tenant: &str) -> Result<i64> {

@@ -26,8 +26,7 @@ pub(crate) fn add(builder: Builder, member: &str) -> Result<Builder, Box<dyn Err
                     _stop = cx.stopping() => Ok(()),
                 }
             }
-        })
-        .configure("feed", |spec| spec.exclusivity(Exclusivity::Singleton)))
+        }))
 }
 
 /// Appends a line for each tick: the job, the member, the start of this run and the current time, both in microseconds.

@@ -39,7 +39,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(async {
         let builder = Supervisor::builder("bank").backend(url);
-        let builder = builder.tasks("task", requests::TASKS, count_starts);
+        let builder = builder
+            .tasks("task", requests::TASKS, count_starts)
+            .configure("task", |spec| spec.exclusivity(pogo::Exclusivity::Available));
 
         if std::env::args().any(|argument| argument == "--sharded") {
             let member = builder.kind(wallet::row::Wallet::kind()).start().await?;

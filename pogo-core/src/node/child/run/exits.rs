@@ -230,6 +230,16 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
     let Some(local) = view.child.local_mut() else { return };
     local.set_endpoint(None);
     local.awaits_caller = awaits_caller;
+
+    // A run reports a failure of its customer just before it exits.
+    let reported = local.failures.latest();
+    let is_customers =
+        reported.is_some_and(|latest| latest.is_customers && latest.reason == reason.to_string());
+    if is_customers {
+        local.failures.postpone_quarantine();
+        local.is_on_probation = false;
+    }
+    local.failures.set_latest(policy, view.member.now.wall, reason, is_customers);
     let is_excessive = local.failures.record(policy, now, reason);
 
     if awaits_caller {

@@ -6,10 +6,10 @@ use crate::{
     membership::Backoff,
     mutant::is_mutated,
     node::{
-        ExitReason, RestartPolicy,
+        ExitReason, LastFailure, RestartPolicy,
         wire::{REPEATED_FAILURE, Report},
     },
-    time::Timestamp,
+    time::{Timestamp, WallTime},
 };
 
 /// Sentinel failure count in a report: the child has failed for so long that it stays quarantined
@@ -29,6 +29,8 @@ struct Counted {
     restarts: u32,
     /// The reason for the latest failure. Never empty after a failure.
     last: String,
+    /// The latest failure that users see. It may be one that a run has reported without ending.
+    latest: Option<LastFailure>,
     /// When the current series of failures began.
     since: Option<Timestamp>,
     /// The number of failures in the series, however far apart they were. A group needs no count above `REPEATED_FAILURE`.
@@ -54,6 +56,7 @@ impl Failures {
                 recent: VecDeque::new(),
                 restarts: 0,
                 last: String::new(),
+                latest: None,
                 since: None,
                 successive: 0,
                 fails_long: false,
@@ -64,7 +67,8 @@ impl Failures {
 
     /// Copies the failure counters from the previous holder's report.
     pub(super) fn inherit(&mut self, report: &Report, policy: &RestartPolicy, now: Timestamp) {
-        if self.0.is_none() && report.restarts == 0 && report.failures == 0 {
+        let has_failed = report.restarts > 0 || report.failures > 0;
+        if self.0.is_none() && !has_failed && report.last_failure().is_none() {
             return;
         }
 
@@ -75,6 +79,7 @@ impl Failures {
             counted.since.filter(|_| is_unchanged && !is_mutated("return begins a new series"));
 
         counted.restarts = report.restarts;
+        counted.latest = report.last_failure().cloned();
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
         counted.since = (report.failures > 0).then(|| own_series.unwrap_or(now));
         counted.successive = report.successive_failures().min(REPEATED_FAILURE);
@@ -113,6 +118,34 @@ impl Failures {
         }
 
         self.is_excessive(policy)
+    }
+
+    /// Sets the failure that users see.
+    pub(super) fn set_latest(
+        &mut self,
+        policy: &RestartPolicy,
+        at: WallTime,
+        reason: &ExitReason,
+        is_customers: bool,
+    ) {
+        self.counted(policy).latest =
+            Some(LastFailure { reason: reason.to_string(), at_ms: at.as_millis(), is_customers });
+    }
+
+    pub(super) fn latest(&self) -> Option<&LastFailure> {
+        self.0.as_ref()?.latest.as_ref()
+    }
+
+    /// Returns whether the child has attributed its latest failure to its customer.
+    pub(in crate::node) fn is_customers(&self) -> bool {
+        self.latest().is_some_and(|latest| latest.is_customers)
+    }
+
+    /// Resets the time towards quarantine, but not the backoff.
+    pub(super) fn postpone_quarantine(&mut self) {
+        let Some(counted) = &mut self.0 else { return };
+        counted.since = None;
+        counted.fails_long = false;
     }
 
     /// Marks the failures as specific to this member, so that the next holder does not inherit them.

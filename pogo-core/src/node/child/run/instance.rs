@@ -64,6 +64,8 @@ pub(in crate::node) struct ReportExtras {
     pub(in crate::node) offer: Option<Offer>,
     /// The grace period with which the latest run started, if it has adopted another since.
     pub(super) first_shutdown: Option<Shutdown>,
+    /// Until when the run may continue, although a list has changed its spec (R54).
+    pub(super) replace_by: Option<Timestamp>,
 }
 
 /// The failure history of a child that no longer has a local instance (R11).
@@ -216,6 +218,11 @@ impl Local {
         matches!(self.phase, Phase::Running { .. })
     }
 
+    /// Returns whether a run with an outdated spec may wait for its turn to restart (R54).
+    pub(in crate::node) fn may_await_replacement(&self, now: Timestamp) -> bool {
+        self.is_running() && self.extras().replace_by > Some(now)
+    }
+
     /// Returns whether the child has recently failed on this member, or waits here after a failure.
     pub(in crate::node) fn has_failed_here(&self) -> bool {
         let is_preparing = matches!(self.phase, Phase::Preparing(_));
@@ -244,6 +251,7 @@ impl Local {
             awaits_turn: false,
             offer: None,
             first_shutdown: None,
+            replace_by: None,
         };
         self.extras.as_deref().unwrap_or(&NONE)
     }
@@ -265,6 +273,7 @@ impl Local {
             extras.app_status = None;
             extras.unhealthy = None;
             extras.first_shutdown = None;
+            extras.replace_by = None;
         }
     }
 
@@ -318,6 +327,7 @@ impl Local {
             unhealthy,
             are_failures_inherited,
             successive_failures: self.failures.published_series(),
+            last_failure: self.failures.latest().cloned(),
         };
         Report {
             version: self.version,

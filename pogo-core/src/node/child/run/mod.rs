@@ -47,9 +47,9 @@ pub(in crate::node) use self::{
         on_marker_stored, on_report_published, prepare, take_turn,
     },
     status::{
-        clear_failures, extend_start, on_alarm_failed, on_app_status, on_health, on_ready,
-        on_served, on_stuck,
+        clear_failures, extend_start, on_alarm_failed, on_app_status, on_failure_report, on_health,
+        on_ready, on_served, on_stuck,
     },
-    stops::{on_idle_timeout, request_stop, shorten_stop, try_move},
+    stops::{on_idle_timeout, on_spec_changed, request_stop, shorten_stop, try_move},
 };
 pub(super) use self::{handover::on_export, starts::set_awaits_state};

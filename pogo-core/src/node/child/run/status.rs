@@ -6,7 +6,7 @@ use super::{Local, Phase, phase::set_phase};
 use crate::{
     id::RunId,
     node::{
-        Event,
+        Event, ExitReason,
         child::{ChildView, Effect, state},
         wire::OwnedKey,
     },
@@ -68,6 +68,21 @@ pub(in crate::node) fn on_health(view: &mut ChildView<'_>, run: RunId, unhealthy
         local.extras_mut().unhealthy = unhealthy;
         view.publish();
     }
+}
+
+/// Publishes a failure that need not end the run.
+pub(in crate::node) fn on_failure_report(
+    view: &mut ChildView<'_>,
+    run: RunId,
+    reason: String,
+    is_customers: bool,
+) {
+    let policy = &view.member.config.restart;
+    let Some(local) = view.child.local_with(run) else { return };
+
+    let reason = ExitReason::Failed(reason);
+    local.failures.set_latest(policy, view.member.now.wall, &reason, is_customers);
+    view.publish();
 }
 
 /// Counts served requests as health, so that a rare bad request does not delay the others (R11).

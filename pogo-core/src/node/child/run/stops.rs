@@ -1,5 +1,7 @@
 //! Asks a run to stop.
 
+use std::time::Duration;
+
 use super::{
     AfterExport, DropReason, Phase, StopCause,
     handover::{begin_release, hand_over},
@@ -14,8 +16,12 @@ use crate::{
         takeover::grace,
         wire::Suspension,
     },
+    record::Version,
     spec::{Restart, Shutdown},
 };
+
+/// How long a run may keep an outdated spec. It may never drop its busy guard.
+const LONGEST_REPLACEMENT_WAIT: Duration = Duration::from_hours(1);
 
 /// Asks the local run to stop. `cause` decides what follows its exit.
 pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) {
@@ -54,6 +60,22 @@ pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) 
     set_phase(view, Phase::Stopping { run, cause }, "stop requested");
     view.emit_event(Event::RunStopping { id: view.id.clone(), run, reason: reason.clone() });
     view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });
+}
+
+/// Records whether the run may continue until its turn, after its spec record `former` has been replaced (R54).
+pub(in crate::node) fn on_spec_changed(
+    view: &mut ChildView<'_>,
+    former: Option<Version>,
+    is_list_update: bool,
+) {
+    let latest_stop = view.member.now.mono + LONGEST_REPLACEMENT_WAIT;
+    let Some(local) = view.child.local_mut() else { return };
+
+    if is_list_update && Some(local.version) == former {
+        local.extras_mut().replace_by = Some(latest_stop);
+    } else if !is_list_update && local.extras().replace_by.is_some() {
+        local.extras_mut().replace_by = None;
+    }
 }
 
 /// Limits the rest of a planned stop after a break in the quorum, because the successor waits only for the limit (R17).
@@ -100,7 +122,8 @@ pub(in crate::node) fn try_move(view: &mut ChildView<'_>, mv: Move) -> bool {
         (Move::Requested(to), None) => begin_release(view, to, view.child.available_state()),
         (Move::NobodyEligible, Some(_)) => request_stop(view, StopCause::NobodyEligible),
         (Move::NobodyEligible, None) => remove(view, DropReason::NobodyEligible),
-        (Move::Awaited, _) | (Move::Succeeded(_), None) => return false,
+        (Move::Replaced, Some(_)) => request_stop(view, StopCause::Replaced),
+        (Move::Awaited, _) | (Move::Succeeded(_) | Move::Replaced, None) => return false,
     }
     true
 }

@@ -12,7 +12,7 @@ use crate::{
     spec::Handover,
 };
 
-/// A move that placement requires of a local instance.
+/// The reason for a voluntary stop of a local instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum Move {
     /// The new owner has not requested the child yet.
@@ -23,13 +23,16 @@ pub(in crate::node) enum Move {
     Succeeded(BootId),
     /// This member is draining, and no other member is eligible.
     NobodyEligible,
+    /// A list has changed the spec, so the child restarts on this member (R54).
+    Replaced,
 }
 
 pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -> Option<Facts> {
     let member = view.member;
     let local = view.child.local()?;
     let interrupts_service = local.is_running() && local.spec().handover == Handover::StopFirst;
-    let takes_from_group = interrupts_service && matches!(mv, Move::Awaited | Move::Requested(_));
+    let takes_from_group =
+        interrupts_service && matches!(mv, Move::Awaited | Move::Requested(_) | Move::Replaced);
     let group = || member.disruptions.groups.facts(view.id, announcement(view, stop));
     let has_requests = member.config.await_requests && local.run().is_some();
 

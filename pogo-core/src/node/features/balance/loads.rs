@@ -40,6 +40,30 @@ pub(super) enum Attachment {
     Orphan,
 }
 
+/// The children whose loads are bounded together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ledger {
+    Children,
+    /// Hundreds of shards would otherwise outweigh the costs that an application has declared.
+    Shards,
+}
+
+/// The load of each member in each ledger.
+#[derive(Debug, Clone, Default)]
+struct Costs {
+    children: Counts,
+    shards: Counts,
+}
+
+impl Costs {
+    const fn of(&mut self, ledger: Ledger) -> &mut Counts {
+        match ledger {
+            Ledger::Children => &mut self.children,
+            Ledger::Shards => &mut self.shards,
+        }
+    }
+}
+
 /// One balanced child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -49,6 +73,7 @@ pub(super) struct Entry {
     pub(super) group: Option<Arc<GroupKey>>,
     /// What the child adds to the load of its location.
     pub(super) cost: u16,
+    pub(super) ledger: Ledger,
     /// Whether rebalancing must leave the child where it is.
     pub(super) is_pinned: bool,
     /// Whether this member has forwarded the child since a holder was last able to start it.
@@ -93,8 +118,7 @@ pub(super) struct Group {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Loads {
     entries: FxHashMap<ChildId, Entry>,
-    /// The load of each member.
-    costs: Counts,
+    costs: Costs,
     /// The number of children whose cost is above 1.
     costly: usize,
     groups: BTreeMap<Arc<GroupKey>, Group>,
@@ -122,8 +146,20 @@ impl Loads {
         self.entries.iter()
     }
 
-    pub(super) const fn costs(&self) -> &Counts {
-        &self.costs
+    pub(super) const fn costs(&self, ledger: Ledger) -> &Counts {
+        match ledger {
+            Ledger::Children => &self.costs.children,
+            Ledger::Shards => &self.costs.shards,
+        }
+    }
+
+    /// Returns a member's load in all ledgers.
+    pub(super) fn total_on(&self, member: BootId) -> usize {
+        self.costs.children.on(member) + self.costs.shards.on(member)
+    }
+
+    pub(super) fn ledger(&self, id: &ChildId) -> Ledger {
+        self.get(id).map_or(Ledger::Children, |entry| entry.ledger)
     }
 
     /// Returns whether any child has a cost above 1.
@@ -190,7 +226,7 @@ impl Loads {
 
     pub(super) fn insert(&mut self, id: &ChildId, entry: Entry) {
         self.remove(id);
-        self.costs.transfer(entry.cost, None, entry.location);
+        self.costs.of(entry.ledger).transfer(entry.cost, None, entry.location);
         self.costly += usize::from(entry.cost > 1);
         self.unheld += usize::from(entry.attachment != Attachment::Held);
         if let Some(key) = &entry.group {
@@ -204,7 +240,7 @@ impl Loads {
 
     pub(super) fn remove(&mut self, id: &ChildId) {
         let Some(entry) = self.entries.remove(id) else { return };
-        self.costs.transfer(entry.cost, entry.location, None);
+        self.costs.of(entry.ledger).transfer(entry.cost, entry.location, None);
         self.costly -= usize::from(entry.cost > 1);
         self.unheld -= usize::from(entry.attachment != Attachment::Held);
         let Some(key) = entry.group else { return };
@@ -222,7 +258,7 @@ impl Loads {
     pub(super) fn relocate(&mut self, id: &ChildId, to: Option<BootId>) -> Option<BootId> {
         let entry = self.entries.get_mut(id)?;
         let from = std::mem::replace(&mut entry.location, to);
-        self.costs.transfer(entry.cost, from, to);
+        self.costs.of(entry.ledger).transfer(entry.cost, from, to);
         if let Some(group) = entry.group.as_ref().and_then(|key| self.groups.get_mut(key)) {
             group.counts.transfer(1, from, to);
         }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use super::{
     Balance, Balancer, Cluster,
-    loads::{Attachment, Entry, GroupKey},
+    loads::{Attachment, Entry, GroupKey, Ledger},
     planner::{Limits, Occasion},
 };
 use crate::{
@@ -150,17 +150,24 @@ impl Balance<'_> {
 
     /// Returns whether this member has no balanced child yet, and an overloaded member is about to offer it one.
     pub(in crate::node) fn expects_first_offer(self) -> bool {
+        [Ledger::Children, Ledger::Shards]
+            .into_iter()
+            .any(|ledger| self.expects_first_offer_in(ledger))
+    }
+
+    fn expects_first_offer_in(self, ledger: Ledger) -> bool {
         let me = self.cluster.me;
-        let costs = self.loads.costs();
+        let costs = self.loads.costs(ledger);
         if costs.on(me) > 0 {
             return false;
         }
 
-        let limits = Limits::new(self.planner.policy, self.loads, 0);
+        let limits = Limits::new(self.planner.policy, self.loads, ledger, 0);
         self.loads.iter().any(|(id, entry)| {
             let load_is_excessive =
                 |holder| costs.on(holder) > limits.upper(holder).max(entry.cost.into());
-            !entry.is_pinned
+            entry.ledger == ledger
+                && !entry.is_pinned
                 && entry.location.is_some_and(load_is_excessive)
                 && self.planner.can_receive_id(me, id)
         })
@@ -203,6 +210,7 @@ impl Balance<'_> {
             attachment,
             group,
             cost: planner.policy.cost(child),
+            ledger: planner.policy.ledger(child),
             is_pinned: child.is_temporary() || is_stuck || is_kept,
             was_forwarded: known.is_some_and(|it| it.was_forwarded)
                 && (attachment != Attachment::Held || self.lacks_claim(child)),

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{
-    loads::{Group, GroupKey, Loads},
+    loads::{Group, GroupKey, Ledger, Loads},
     policy::Policy,
 };
 use crate::{
@@ -24,17 +24,19 @@ pub(super) struct Planner<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits<'a> {
     policy: &'a Policy,
+    pub(super) ledger: Ledger,
     total_load: usize,
     total_weight: u64,
 }
 
 impl<'a> Limits<'a> {
-    /// Computes the limits for the children in `loads`, and for an `extra` cost.
-    pub(super) fn new(policy: &'a Policy, loads: &Loads, extra: usize) -> Self {
-        let shared = loads.costs().iter().filter(|(member, _)| !policy.cordoned.contains(member));
+    /// Computes the limits for the children of one ledger, and for an `extra` cost.
+    pub(super) fn new(policy: &'a Policy, loads: &Loads, ledger: Ledger, extra: usize) -> Self {
+        let shared =
+            loads.costs(ledger).iter().filter(|(member, _)| !policy.cordoned.contains(member));
         let total_load = shared.map(|(_, load)| load).sum::<usize>() + extra;
         let total_weight = policy.weights.values().copied().map(u64::from).sum();
-        Self { policy, total_load, total_weight }
+        Self { policy, ledger, total_load, total_weight }
     }
 
     fn weight(self, member: BootId) -> u16 {
@@ -146,7 +148,7 @@ impl<'a> Planner<'a> {
         occasion: Occasion,
     ) -> Option<BootId> {
         let uncounted = if loads.location(id).is_none() { loads.cost(id) } else { 0 };
-        let limits = Limits::new(self.policy, loads, uncounted);
+        let limits = Limits::new(self.policy, loads, loads.ledger(id), uncounted);
         self.best(loads, id, limits, occasion, |_, _| true)
     }
 
@@ -177,7 +179,7 @@ impl<'a> Planner<'a> {
         let mut best: Option<(Rank, BootId, Candidate<'_>)> = None;
         let candidates = self.children.pools.candidates(child.pool?);
         for (member, candidate) in candidates.filter(|(member, _)| is_possible(*member)) {
-            let load = loads.costs().on(member);
+            let load = loads.costs(limits.ledger).on(member);
             let fullness = limits.fullness(member, load + arriving);
             let together = |group: &Group| {
                 if follows {

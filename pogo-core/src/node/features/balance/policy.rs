@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Balancer, Cluster, loads::GroupKey};
+use super::{
+    Balancer, Cluster,
+    loads::{GroupKey, Ledger},
+};
 use crate::{
     id::{BootId, ChildId},
     node::{
@@ -10,6 +13,7 @@ use crate::{
         cluster::{Member, Members},
     },
     placement::{MaxLoad, cost_in},
+    shard,
     spec::ChildSpec,
 };
 
@@ -22,6 +26,8 @@ pub(super) struct Policy {
     pub(super) weights: BTreeMap<BootId, u16>,
     /// The members that keep their children but receive none. Their load is not shared.
     pub(super) cordoned: BTreeSet<BootId>,
+    /// Whether shards count as children. A member of 0.8.0 plans like that, and would undo the moves of any other plan.
+    mixes_shards: bool,
 }
 
 impl Policy {
@@ -33,7 +39,14 @@ impl Policy {
             max_load,
             weights: candidates.map(|it| (it.info.id.boot, it.info.metadata.weight)).collect(),
             cordoned: members.iter().filter(|it| it.keeps()).map(|it| it.info.id.boot).collect(),
+            mixes_shards: members.iter().any(Member::has_older_worker_rules),
         }
+    }
+
+    pub(super) fn ledger(&self, child: &Child) -> Ledger {
+        let is_shard =
+            child.live_spec().is_some_and(|(spec, _)| shard::entity_kind(&spec.kind).is_some());
+        if is_shard && !self.mixes_shards { Ledger::Shards } else { Ledger::Children }
     }
 
     /// Returns what a child adds to its member's load.
@@ -110,7 +123,7 @@ impl Balancer {
             let all =
                 cluster.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
             all.map(|(id, _)| id.clone()).collect()
-        } else if has_new_member {
+        } else if has_new_member || old.mixes_shards != new.mixes_shards {
             loads.iter().map(|(id, _)| id.clone()).collect()
         } else {
             loads.unheld()

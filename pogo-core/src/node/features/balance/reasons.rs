@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Balance,
-    loads::GroupKey,
+    loads::{GroupKey, Ledger},
     planner::{Limits, Occasion, Planner},
 };
 use crate::{
@@ -30,7 +30,7 @@ impl Balance<'_> {
             None => format!("expected to start on {name}"),
         }];
         reasons.extend(self.group_reason(id, member));
-        reasons.extend(self.load_reason(member));
+        reasons.extend(self.load_reason(member, self.loads.ledger(id)));
         reasons.extend(self.cost_reason(spec, Some(member)));
         for (label, value) in spec.placement.prefer() {
             let planner = self.planner;
@@ -70,7 +70,7 @@ impl Balance<'_> {
         Some(format!("{rule} {name:?}: {count} of {} children on {place}", group.children.len()))
     }
 
-    fn load_reason(self, member: BootId) -> Option<String> {
+    fn load_reason(self, member: BootId, ledger: Ledger) -> Option<String> {
         let policy = self.planner.policy;
         let loads = self.loads;
         let bound = policy.max_load.filter(|_| policy.weights.contains_key(&member))?;
@@ -80,11 +80,11 @@ impl Balance<'_> {
             let lowest = self.cluster.members.iter().find(|it| it.max_load() == Some(bound))?;
             format!(" (settings differ, and {} has the lowest)", lowest.info.id.name)
         };
-        let limits = Limits::new(policy, loads, 0);
+        let limits = Limits::new(policy, loads, ledger, 0);
         Some(format!(
             "max_load {bound}{source}: {} has a load of {}, and its limits are {} to {}",
             self.display_name(member),
-            loads.costs().on(member),
+            loads.costs(ledger).on(member),
             limits.lower(member),
             limits.upper(member),
         ))
@@ -98,7 +98,7 @@ impl Balance<'_> {
             return Some(format!("cost {cost}: it has no effect, because no member sets max_load"));
         }
 
-        let limits = Limits::new(policy, self.loads, 0);
+        let limits = Limits::new(policy, self.loads, Ledger::Children, 0);
         let fits_nowhere =
             policy.weights.keys().all(|member| usize::from(cost) > limits.upper(*member));
         let name = self.display_name(location?);
@@ -114,7 +114,7 @@ impl Balance<'_> {
     /// Returns the load of a member, if a load bound is in effect.
     pub(in crate::node) fn bounded_load(self, member: BootId) -> Option<usize> {
         let policy = self.planner.policy;
-        policy.max_load.is_some().then(|| self.loads.costs().on(member))
+        policy.max_load.is_some().then(|| self.loads.total_on(member))
     }
 
     /// Returns where a member's balanced children would go if it were drained.

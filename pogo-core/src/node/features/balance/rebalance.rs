@@ -11,7 +11,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    loads::{GroupKey, Loads},
+    loads::{GroupKey, Ledger, Loads},
     planner::{Limits, Occasion, Planner},
 };
 use crate::{
@@ -50,10 +50,18 @@ struct Pass<'a> {
 /// Plans the moves of all members, and leaves the locations in `loads` unchanged. Members below
 /// their lower limit are filled only if `may_fill` is set.
 pub(super) fn plan(planner: Planner<'_>, loads: &mut Loads, may_fill: bool) -> Vec<Move> {
-    let limits = Limits::new(planner.policy, loads, 0);
-    let members = planner.policy.weights.keys().copied();
-    let underloaded: BTreeSet<_> =
-        members.filter(|it| may_fill && loads.costs().on(*it) < limits.lower(*it)).collect();
+    let [children, shards] = [Ledger::Children, Ledger::Shards].map(|ledger| {
+        let limits = Limits::new(planner.policy, loads, ledger, 0);
+        let members = planner.policy.weights.keys().copied();
+        let is_underloaded =
+            |member: &BootId| loads.costs(ledger).on(*member) < limits.lower(*member);
+        (
+            limits,
+            members.filter(|member| may_fill && is_underloaded(member)).collect::<BTreeSet<_>>(),
+        )
+    });
+    let (limits, underloaded) = children;
+
     // Members may expect an orphan in different places, so no child moves to make room for one.
     let orphans: Vec<_> =
         loads.orphans().into_iter().map(|id| (loads.relocate(&id, None), id)).collect();
@@ -71,6 +79,10 @@ pub(super) fn plan(planner: Planner<'_>, loads: &mut Loads, may_fill: bool) -> V
     if pass.loads.has_costs() {
         pass.even_out(underloaded.clone(), Recipients::WithRoom);
     }
+    pass.even_out(underloaded, Recipients::LessFull);
+
+    let (limits, underloaded) = shards;
+    pass.limits = limits;
     pass.even_out(underloaded, Recipients::LessFull);
 
     let moves = pass.moves;
@@ -95,7 +107,7 @@ impl Pass<'_> {
     }
 
     fn load(&self, member: BootId) -> usize {
-        self.loads.costs().on(member)
+        self.loads.costs(self.limits.ledger).on(member)
     }
 
     /// Returns the child's location, unless it cannot move.
@@ -193,7 +205,8 @@ impl Pass<'_> {
         if underloaded.is_empty() && !members.any(|it| self.is_overloaded(*it)) {
             return;
         }
-        let mut movable = self.movable(self.loads.iter().map(|(id, _)| id.clone()).collect());
+        let in_ledger = self.loads.iter().filter(|(_, entry)| entry.ledger == self.limits.ledger);
+        let mut movable = self.movable(in_ledger.map(|(id, _)| id.clone()).collect());
         let fullest = |pass: &Self, movable: &BTreeMap<BootId, _>| {
             movable.keys().copied().max_by_key(|it| pass.limits.fullness(*it, pass.load(*it)))
         };

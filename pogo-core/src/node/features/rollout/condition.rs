@@ -35,7 +35,7 @@ pub(super) enum Condition {
     Well,
     /// The instance is unhealthy, or has recently failed.
     Unwell,
-    /// It is starting or stopping.
+    /// It is starting or stopping, or its customer causes its failures.
     Unknown,
 }
 
@@ -48,7 +48,12 @@ impl Condition {
             extras.app_status.as_ref(),
         );
 
-        Self::new(local.is_running(), local.has_failed_here() || !is_able)
+        let has_failed = local.has_failed_here();
+        if has_failed && local.failures().is_customers() {
+            return Self::Unknown;
+        }
+
+        Self::new(local.is_running(), has_failed || !is_able)
     }
 
     fn of_report(kind: &Kind, report: &Report) -> Self {
@@ -62,6 +67,10 @@ impl Condition {
             report.phase,
             ReportPhase::Backoff { .. } | ReportPhase::Quarantined { .. } | ReportPhase::Stuck
         );
+
+        if has_failed && report.last_failure().is_some_and(|failure| failure.is_customers) {
+            return Self::Unknown;
+        }
 
         Self::new(report.phase == ReportPhase::Running, has_failed || is_down || !is_able)
     }

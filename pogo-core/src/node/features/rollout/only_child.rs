@@ -1,6 +1,6 @@
-//! Lets the only child of a kind try two other members if it keeps failing.
+//! Lets a child try two other members if it keeps failing, and no other child shows that this member is the cause.
 //!
-//! No other child shows whether the cause is this member or an outage of all members. The rejection is therefore *tentative*:
+//! That is the case if it is the only child of its kind, or if others of its kind still work here. The rejection is therefore *tentative*:
 //! it is no evidence against this process, and its retry waits until the child has recovered.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -45,7 +45,6 @@ pub(super) fn may_try_another_member(node: &Node, child: &Child) -> bool {
 
     local.may_move_tentatively()
         && child.rejection_count() < MOST_REJECTIONS
-        && node.children.modes.count(&local.spec().kind) == 1
         && has_store_worked(node)
 }
 
@@ -65,7 +64,10 @@ pub(super) fn reject(node: &mut Node, id: &ChildId, reason: &ExitReason) {
     }
 
     let rejected = &mut node.rollout.tentative.0;
-    rejected.retain(|other, _| node.children.get(other).and_then(Child::live_spec).is_some());
+    // Many workers can be rejected at once, so not each of them may cause a scan.
+    if rejected.len().is_power_of_two() {
+        rejected.retain(|other, _| node.children.get(other).and_then(Child::live_spec).is_some());
+    }
     rejected.insert(id.clone(), node.now.mono);
 }
 

@@ -27,6 +27,11 @@ pub(in crate::node) fn on_failure(node: &mut Node, id: &ChildId, reason: &ExitRe
     let was_retried = node.rollout.retries.on_failure(id, node.now.mono);
     let Some(child) = node.children.get(id) else { return };
 
+    // No other member would do better.
+    if child.local().is_some_and(|local| local.failures().is_customers()) {
+        return;
+    }
+
     let is_error = matches!(
         reason,
         ExitReason::Failed(_) | ExitReason::Panicked(_) | ExitReason::StartTimeout
@@ -38,11 +43,28 @@ pub(in crate::node) fn on_failure(node: &mut Node, id: &ChildId, reason: &ExitRe
         || child.is_rejected_by(node.boot);
     let has_failed_again = node.rollout.tentative.contains(id) && (was_retried || has_failed_move);
 
-    if has_failed_again || (should_move && only_child::may_try_another_member(node, child)) {
+    let may_try = should_move && only_child::may_try_another_member(node, child);
+    let is_only_child =
+        child.local().is_some_and(|local| node.children.modes.count(&local.spec().kind) == 1);
+    let kind = if should_move { where_kind_works(node, id) } else { KindWorks::NowhereElse };
+
+    if has_failed_again || (may_try && is_only_child) {
         only_child::reject(node, id, reason);
-    } else if was_retried || (should_move && would_work_elsewhere(node, id)) {
+    } else if was_retried || kind == KindWorks::OnlyElsewhere {
         node.with_child(id, |view| run::reject_failing(view, reason));
+    } else if may_try && kind == KindWorks::HereAndElsewhere {
+        only_child::reject(node, id, reason);
     }
+}
+
+/// Where other children of a failing child's kind run well. Only the members that could take the child count as elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KindWorks {
+    NowhereElse,
+    /// This member is probably the cause.
+    OnlyElsewhere,
+    /// The cause may be the child. It may also be this member, whose other children can have kept their connections.
+    HereAndElsewhere,
 }
 
 fn may_move(child: &Child) -> bool {
@@ -60,10 +82,12 @@ fn keeps_failing(child: &Child, now: Timestamp) -> bool {
     })
 }
 
-fn would_work_elsewhere(node: &mut Node, id: &ChildId) -> bool {
+fn where_kind_works(node: &mut Node, id: &ChildId) -> KindWorks {
     let now = node.now.mono;
-    let Some(child) = node.children.get(id) else { return false };
-    let Some((spec, pool)) = child.local().map(Local::spec).zip(child.pool) else { return false };
+    let Some(child) = node.children.get(id) else { return KindWorks::NowhereElse };
+    let Some((spec, pool)) = child.local().map(Local::spec).zip(child.pool) else {
+        return KindWorks::NowhereElse;
+    };
 
     // In a common outage all children fail, so they share one scan.
     let expiry = now + review_interval(node);
@@ -72,8 +96,15 @@ fn would_work_elsewhere(node: &mut Node, id: &ChildId) -> bool {
     let (_, survey) = cached.get_or_insert_with(|| (expiry, Survey::of(&node.children, node.boot)));
 
     let is_eligible = |it| node.children.pools.is_eligible(pool, it) && !child.is_rejected_by(it);
-    survey.members(&spec.kind).all(|it| it != node.boot)
-        && survey.members(&spec.kind).any(is_eligible)
+    let members = || survey.members(&spec.kind);
+
+    if !members().any(|member| member != node.boot && is_eligible(member)) {
+        KindWorks::NowhereElse
+    } else if members().any(|member| member == node.boot) {
+        KindWorks::HereAndElsewhere
+    } else {
+        KindWorks::OnlyElsewhere
+    }
 }
 
 /// Withdraws the rejections whose retry is due.

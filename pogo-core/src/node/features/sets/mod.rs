@@ -85,7 +85,7 @@ impl<'a> Stored<'a> {
             return false;
         };
 
-        child.stored().has_state()
+        (child.stored().has_state() || desired.has_lasting_pause())
             && self.sets.iter().any(|(set, (manifest, _))| {
                 (manifest.entries.is_empty() || manifest.has_id(id))
                     && desired.revision_in(set).is_some()

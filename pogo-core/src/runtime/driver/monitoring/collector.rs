@@ -35,9 +35,13 @@ impl MetricsCollector {
             counted.restarts += u64::from(*attempt > 1);
         } else if let Event::RunStopping { reason: StopReason::Moving { .. }, .. } = event {
             counted.moves_away += 1;
-        } else if let Event::RunExited { reason, completed, .. } = event {
+        } else if let Event::RunExited { id, reason, completed, .. } = event {
             let is_normal = *reason == ExitReason::Normal;
-            *(if is_normal { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
+            // The failures of customers must not raise the alert for failing children.
+            let is_excused = is_normal
+                || (matches!(reason, ExitReason::Failed(_))
+                    && node.child(id).is_some_and(|child| child.has_customer_failure()));
+            *(if is_excused { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
             counted.jobs_failed += u64::from(*completed && !is_normal);
         } else if let Event::Superseded { .. } = event {
             counted.superseded += 1;

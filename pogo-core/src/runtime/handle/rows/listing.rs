@@ -91,6 +91,7 @@ fn describe(
         token: None,
         restarts: notes.failures.into(),
         failed_recently: notes.failures > 0,
+        last_failure: None,
         generation: Generation::new(1),
         outdated: false,
         labels: Labels::default(),

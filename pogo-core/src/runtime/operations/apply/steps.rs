@@ -109,8 +109,8 @@ impl Apply<'_> {
         });
         if connected.await.map_err(backend_error)? {
             // The store is authoritative, and the local copy may lag.
-            for specs in specs.chunks(READ_SIZE) {
-                self.refresh(specs.iter().map(|spec| spec_key(&spec.id)).collect()).await?;
+            for keys in self.keys_to_read(&specs).await?.chunks(READ_SIZE) {
+                self.refresh(keys.to_vec()).await?;
             }
         }
 
@@ -125,6 +125,22 @@ impl Apply<'_> {
             }
         }
         Ok(steps)
+    }
+
+    /// Returns the records whose local copies must be current before the list is planned.
+    ///
+    /// A poller compares its list again at every poll, so it needs only those that it is about to write.
+    async fn keys_to_read(&self, specs: &[ChildSpec]) -> Result<Vec<Key>, Stopped> {
+        if self.caller != Caller::Poller {
+            return Ok(specs.iter().map(|spec| spec_key(&spec.id)).collect());
+        }
+
+        let specs = specs.to_vec();
+        let list = Arc::clone(&self.list);
+        let steps = self.member.read(move |node| node.plan_list(specs, &list)).await?;
+
+        let changed = steps.iter().filter(|step| !matches!(step.action, Ok(Action::Keep)));
+        Ok(changed.map(|step| spec_key(&step.spec.id)).collect())
     }
 
     /// Reads records from the backend into the node. Returns the stamps of those that exist.
