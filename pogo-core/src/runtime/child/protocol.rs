@@ -13,6 +13,7 @@ use super::{
 #[derive(Debug)]
 pub struct Protocol<Q, R>(Infallible, PhantomData<fn(Q) -> R>);
 
+#[diagnostic::do_not_recommend]
 impl<Q: 'static, R: 'static> Child for Protocol<Q, R> {
     const KIND: &'static str = "function";
     type Args = ();
