@@ -164,11 +164,10 @@ fn failed_one_off_job_precedes_many_pending_children_and_can_be_dismissed() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let mut page = page(&agent, 1280);
-    let placement = json!({"require": {"zone": "none"}});
-    start_all(
-        &agent,
-        (10..25).map(|n| json!({"id": format!("a/{n}"), "kind": "idle", "placement": placement})),
-    );
+    let pending = |id: String, zone: u32| json!({"id": id, "kind": "idle", "placement": {"require": {"zone": zone.to_string()}}});
+    start_all(&agent, (10..25).map(|n| pending(format!("a/{n}"), n)));
+    // These have the same problem as `a/24`, and share its entry.
+    start_all(&agent, (0..3).map(|n| pending(format!("b/{n}"), 24)));
     let args = json!({"program": "/bin/sh", "args": ["-c", "echo disk full; exit 3"]});
     start_all(
         &agent,
@@ -180,6 +179,7 @@ fn failed_one_off_job_precedes_many_pending_children_and_can_be_dismissed() {
     page.screenshot("one-off");
     page.click("#problems button:not([hidden])");
     wait_for_text(&mut page, "#problems li:nth-child(16)", "a/24");
+    wait_for_text(&mut page, "#problems li:nth-child(16)", "and 3 other children");
     page.wait("!document.querySelector('#problems button').checkVisibility()");
 
     page.click("#problems a");
