@@ -1,4 +1,4 @@
-//! Claims (locks) as keys attached to the session's lease. A key's create revision gives the
+//! Claims (locks) as keys attached to a lease of the session. A key's create revision gives the
 //! fencing token.
 
 use std::sync::{
@@ -20,6 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     NAME,
     claim_batches::next_size,
+    claim_leases::{Rotation, has_user},
     error::unavailable,
     generation::raise_epoch,
     records::MAX_BATCH,
@@ -30,9 +31,9 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct EtcdClaims {
     shared: Arc<Shared>,
-    /// The size of the next transaction. It is locked during one, because the server's delays would add up.
-    batch_size: Mutex<usize>,
-    /// The approximate number of claims on the lease.
+    /// The size and the lease of the next transaction. It is locked during one, because the server's delays would add up.
+    next: Mutex<(usize, Rotation)>,
+    /// The approximate number of claims.
     held: AtomicUsize,
     _task: Arc<AbortOnDropHandle<()>>,
 }
@@ -40,14 +41,13 @@ pub(crate) struct EtcdClaims {
 #[async_trait]
 impl Claims for EtcdClaims {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
-        // A client certificate can identify a user too.
-        if self.shared.config.credentials.is_some() || self.shared.config.tls.is_some() {
+        if has_user(&self.shared.config) {
             return self.acquire_paced(keys).await;
         }
 
         let mut outcomes = Vec::with_capacity(keys.len());
         for keys in keys.chunks(MAX_BATCH) {
-            outcomes.extend(self.acquire_some(keys).await?);
+            outcomes.extend(self.acquire_some(keys, self.shared.lease).await?);
         }
         Ok(outcomes)
     }
@@ -58,12 +58,16 @@ impl Claims for EtcdClaims {
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
+        let leases = self.shared.leases.ids();
         for keys in keys.chunks(MAX_BATCH) {
             let release = |key: &Key| {
                 let key = self.shared.keys.claim(key);
-                let is_mine = Compare::lease(key.clone(), CompareOp::Equal, self.shared.lease);
+                let is_mine = [
+                    Compare::lease(key.clone(), CompareOp::Greater, leases.start() - 1),
+                    Compare::lease(key.clone(), CompareOp::Less, leases.end().saturating_add(1)),
+                ];
                 let delete = TxnOp::delete(key, None);
-                TxnOp::txn(Txn::new().when([is_mine]).and_then([delete]))
+                TxnOp::txn(Txn::new().when(is_mine).and_then([delete]))
             };
 
             let releases = keys.iter().map(release).collect();
@@ -78,18 +82,25 @@ impl Claims for EtcdClaims {
 
 impl EtcdClaims {
     pub(crate) fn new(shared: Arc<Shared>, task: Arc<AbortOnDropHandle<()>>) -> Self {
-        Self { shared, batch_size: Mutex::new(MAX_BATCH), held: AtomicUsize::new(0), _task: task }
+        Self {
+            shared,
+            next: Mutex::new((MAX_BATCH, Rotation::default())),
+            held: AtomicUsize::new(0),
+            _task: task,
+        }
     }
 
     /// Acquires claims on a server that may check permissions, one short transaction at a time.
     async fn acquire_paced(&self, mut keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         let mut outcomes = Vec::with_capacity(keys.len());
         while !keys.is_empty() {
-            let mut size = self.batch_size.lock().await;
+            let mut guard = self.next.lock().await;
+            let (size, rotation) = &mut *guard;
+            let lease = rotation.next(&self.shared, self.held.load(Ordering::Relaxed)).await?;
             let (batch, rest) = keys.split_at(keys.len().min(*size));
 
             let sent = Instant::now();
-            let result = self.acquire_some(batch).await;
+            let result = self.acquire_some(batch, lease).await;
 
             let is_held = |outcome: &&ClaimOutcome| matches!(outcome, ClaimOutcome::Held { .. });
             let acquired = result.iter().flatten().filter(is_held).count();
@@ -98,7 +109,7 @@ impl EtcdClaims {
                 next_size(batch.len(), sent.elapsed(), held, self.shared.config.request_timeout());
             // A quick failure does not show that the server is fast.
             *size = if result.is_ok() { next } else { next.min(*size) };
-            drop(size);
+            drop(guard);
 
             outcomes.extend(result?);
             keys = rest;
@@ -106,7 +117,11 @@ impl EtcdClaims {
         Ok(outcomes)
     }
 
-    async fn acquire_some(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
+    async fn acquire_some(
+        &self,
+        keys: &[Key],
+        lease: i64,
+    ) -> Result<Vec<ClaimOutcome>, MembershipError> {
         let shared = &self.shared;
         shared.entered.require_epoch(NAME)?;
 
@@ -120,7 +135,7 @@ impl EtcdClaims {
         let acquire = |key: &Key| {
             let key = shared.keys.claim(key);
             let is_free = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
-            let leased = PutOptions::new().with_lease(shared.lease);
+            let leased = PutOptions::new().with_lease(lease);
             let txn = Txn::new()
                 .when([is_free])
                 .and_then([TxnOp::put(key.clone(), owner.clone(), Some(leased))])
@@ -166,7 +181,7 @@ impl EtcdClaims {
         let kv = stored.kvs().first().ok_or_else(unexpected)?;
         let token = token(kv.create_revision())?;
 
-        if kv.lease() == self.shared.lease {
+        if self.shared.leases.ids().contains(&kv.lease()) {
             return Ok(ClaimOutcome::Held { token });
         }
         Ok(ClaimOutcome::HeldBy { owner: self.owner(key, kv)?, token })

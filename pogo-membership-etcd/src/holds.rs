@@ -18,7 +18,7 @@ use pogo_core::{
 };
 
 use crate::{
-    LOG,
+    LOG, claim_leases,
     error::Intent,
     expulsion::{delete_session, registered_lease},
     session::{Changed, Shared},
@@ -74,8 +74,7 @@ impl Holds for Shared {
             return Ok(ExpelOutcome::Renewed);
         }
 
-        let mut client = connection.client.lease_client();
-        if let Err(why) = connection.with_timeout(client.revoke(lease)).await {
+        if let Err(why) = claim_leases::revoke(&self.config, &connection, lease).await {
             tracing::debug!(target: LOG, %member, ?why, "cannot revoke the lease of an expelled member; it will expire");
         }
         Ok(ExpelOutcome::Expelled)

@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    LOG, NAME,
+    LOG, NAME, claim_leases,
     claims::EtcdClaims,
     config::EtcdConfig,
     connect::{Connection, revision},
@@ -150,8 +150,7 @@ impl<'a> Attempt<'a> {
 
     /// Revokes a lease of this process, or of a dead one. Errors are only logged, because the lease expires anyway.
     async fn revoke(&self, lease: i64) {
-        let mut client = self.connection.client.lease_client();
-        if let Err(why) = self.connection.with_timeout(client.revoke(lease)).await {
+        if let Err(why) = claim_leases::revoke(self.config, &self.connection, lease).await {
             tracing::debug!(target: LOG, ?why, "cannot revoke a lease; leaving it to expire");
         }
     }

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
+use futures_util::future::try_join_all;
 use pogo_core::store::{fallback_delay, lock, renewal_interval};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -20,18 +21,21 @@ use crate::{
 /// Maximum number of consecutive renewal attempts that a leader change may invalidate.
 const TRIES: u32 = 5;
 
+type Stream = (LeaseKeeper, LeaseKeepAliveStream);
+
 /// Renewals over one connection.
 struct Renewals<'a> {
     shared: &'a Shared,
     connection: &'a Connection,
-    stream: Option<(LeaseKeeper, LeaseKeepAliveStream)>,
+    /// The stream for each lease of the session, once it is open.
+    streams: Vec<Option<Stream>>,
     /// The most recently observed Raft term.
     term: u64,
 }
 
 impl<'a> Renewals<'a> {
     const fn new(shared: &'a Shared, connection: &'a Connection) -> Self {
-        Self { shared, connection, stream: None, term: connection.term }
+        Self { shared, connection, streams: Vec::new(), term: connection.term }
     }
 
     /// Renews the lease and confirms the renewal with a linearizable read.
@@ -39,7 +43,7 @@ impl<'a> Renewals<'a> {
         let shared = self.shared;
         for _ in 0..TRIES {
             let sent = shared.clock.now().mono;
-            let is_acknowledged = match self.send_keep_alive().await {
+            let is_acknowledged = match self.send_keep_alives().await {
                 Ok(()) if pogo_core::mutant::is_mutated("etcd's word proves a renewal") => {
                     shared.renewed.acknowledge(sent);
                     return Ok(());
@@ -48,7 +52,7 @@ impl<'a> Renewals<'a> {
                 // The stream keeps its expired auth token, so drop it. The read below obtains a new
                 // token.
                 Err(Failure::AuthExpired(_)) => {
-                    self.stream = None;
+                    self.streams.clear();
                     false
                 }
                 Err(failure) => return Err(failure),
@@ -73,24 +77,37 @@ impl<'a> Renewals<'a> {
         ))
     }
 
-    async fn send_keep_alive(&mut self) -> Result<(), Failure> {
-        let connection = self.connection;
-        let Some((keeper, responses)) = &mut self.stream else {
-            let mut client = connection.client.lease_client();
-            self.stream =
-                Some(connection.with_timeout(client.keep_alive(self.shared.lease)).await?);
-            return Ok(());
-        };
+    async fn send_keep_alives(&mut self) -> Result<(), Failure> {
+        let leases: Vec<_> = self.shared.leases.all().collect();
+        self.streams.resize_with(leases.len(), || None);
 
-        let renewal = async {
-            keeper.keep_alive().await?;
-            responses.message().await
-        };
-        match connection.with_timeout(renewal).await? {
-            Some(response) if response.ttl() > 0 => Ok(()),
-            Some(_) => Err(Failure::LeaseGone),
-            None => Err(Failure::Broken("the server closed the connection".to_owned())),
-        }
+        let connection = self.connection;
+        let streams = leases.into_iter().zip(&mut self.streams);
+        try_join_all(streams.map(|(lease, stream)| send_keep_alive(connection, lease, stream)))
+            .await
+            .map(drop)
+    }
+}
+
+async fn send_keep_alive(
+    connection: &Connection,
+    lease: i64,
+    stream: &mut Option<Stream>,
+) -> Result<(), Failure> {
+    let Some((keeper, responses)) = stream else {
+        let mut client = connection.client.lease_client();
+        *stream = Some(connection.with_timeout(client.keep_alive(lease)).await?);
+        return Ok(());
+    };
+
+    let renewal = async {
+        keeper.keep_alive().await?;
+        responses.message().await
+    };
+    match connection.with_timeout(renewal).await? {
+        Some(response) if response.ttl() > 0 => Ok(()),
+        Some(_) => Err(Failure::LeaseGone),
+        None => Err(Failure::Broken("the server closed the connection".to_owned())),
     }
 }
 

@@ -15,6 +15,7 @@
 compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
 
 mod claim_batches;
+mod claim_leases;
 mod claims;
 mod config;
 mod connect;

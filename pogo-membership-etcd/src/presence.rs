@@ -19,7 +19,9 @@ use pogo_core::{
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{LOG, owned_records::append, records, session::Shared, stamps::StampReader};
+use crate::{
+    LOG, claim_leases, owned_records::append, records, session::Shared, stamps::StampReader,
+};
 
 /// Publishes a member's status and owned records to etcd.
 #[derive(Debug)]
@@ -93,18 +95,16 @@ impl PresenceApi for EtcdPresence {
         let leased = PutOptions::new().with_lease(shared.lease);
         let word = encode(&Presence::Left(shared.me.clone()));
         let write = TxnOp::put(shared.keys.member(&shared.me.name), word, Some(leased));
+
+        // The link ends as soon as the feed has this write.
+        let connection = shared.link.connection();
         shared.change(Vec::new(), vec![write], 0).await?;
 
         // The leave is already published. Revoking the lease only removes the keys sooner.
-        if let Ok((connection, _)) = shared.link.connection() {
-            let mut client = connection.client.lease_client();
-            if let Err(why) = connection.with_timeout(client.revoke(shared.lease)).await {
-                tracing::debug!(
-                    target: LOG,
-                    ?why,
-                    "cannot revoke the lease after leaving; it will expire"
-                );
-            }
+        if let Ok((connection, _)) = connection
+            && let Err(why) = claim_leases::revoke(&shared.config, &connection, shared.lease).await
+        {
+            tracing::debug!(target: LOG, ?why, "cannot revoke the lease after leaving; it will expire");
         }
 
         shared.link.end();

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use crate::{
     LOG, NAME,
+    claim_leases::Leases,
     config::EtcdConfig,
     connect::{Connection, found, revision},
     early_lease_expiry::EarlyExpiry,
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) keys: Keys,
     pub(crate) me: MemberId,
     pub(crate) lease: i64,
+    pub(crate) leases: Leases,
     pub(crate) entered: JoinedGeneration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) renewed: LastRenewal,
@@ -94,6 +96,7 @@ impl Shared {
             keys,
             me: info.id.clone(),
             lease,
+            leases: Leases::new(lease),
             entered,
             clock,
             renewed,
