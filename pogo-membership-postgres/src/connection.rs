@@ -96,9 +96,12 @@ impl Connection {
         let scope: Option<i32> = reply.get("out_scope")?;
         store.has_attached.store(true, Ordering::Relaxed);
 
+        // These two lanes need a second socket only while both have a request.
+        let writes = control.another();
+        let reads = writes.reopened();
         let connection = Self {
-            writes: control.another(),
-            reads: control.another(),
+            writes,
+            reads,
             feed: control.another(),
             rows: RowLanes::beside(&control),
             control,

@@ -12,6 +12,10 @@ use tokio::{sync::watch, time::timeout};
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 /// The interval otherwise. A notification is only a hint, because its sender can fail.
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(250);
+/// The interval once the log has been quiet for [`IDLE_AFTER`].
+pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// A feed is idle after this long without an entry. It then only asks whether the log has grown, which takes one transaction.
+pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// A poll that returns this many bytes belongs to a burst of writes.
 const BURST_BYTES: usize = 16 * 1024;
 /// The shortest interval during a burst. Fewer and larger polls leave more of the server's time to the writers.

@@ -18,7 +18,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{LOG, address::Address, config::PostgresConfig, error::retryable, socket::Socket};
+use crate::{
+    LOG, address::Address, config::PostgresConfig, error::retryable, pacing::IDLE_PAUSE,
+    socket::Socket,
+};
 
 /// The number of lanes that every connection uses. Beyond this many sockets, those without a lane are closed.
 const KEPT_SOCKETS: usize = 4;
@@ -27,7 +30,9 @@ const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 /// For this long after a failed login, a lane shares a socket without waiting for another login.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// A server counts as reachable for this long after a response. The feed polls more often.
-const REACHABLE_FOR: Duration = Duration::from_secs(1);
+const REACHABLE_FOR: Duration = IDLE_PAUSE.saturating_add(Duration::from_millis(500));
+/// If two lanes share their sockets, the second one is closed once it has been unused for this long.
+const SECOND_SOCKET_FOR: Duration = Duration::from_secs(10);
 /// The longest wait for a shared socket. Each of the other lanes may first wait for a lock.
 const TURN_WITHIN: Duration = Duration::from_secs(8);
 
@@ -43,8 +48,8 @@ pub(crate) struct Pool {
 
 #[derive(Default)]
 struct State {
-    /// The least recently used socket is the first.
-    idle: Vec<Socket>,
+    /// Each socket with the end of its last request. The least recently used one is the first.
+    idle: Vec<(Socket, Instant)>,
     last_response: Option<Instant>,
     /// The time and the error of the last login, if it has failed.
     refusal: Option<(Instant, StoreError)>,
@@ -66,7 +71,8 @@ impl Pool {
     /// Returns an idle socket for the lane that `owner` identifies.
     pub(crate) async fn take(self: &Arc<Self>, owner: &Arc<Notify>) -> Result<Socket, StoreError> {
         let owner = Arc::downgrade(owner);
-        let own = self.take_if(|socket| socket.owner().ptr_eq(&owner));
+        let own =
+            self.take_at(|idle| idle.iter().rposition(|(socket, _)| socket.owner().ptr_eq(&owner)));
         // A server or pooler may have closed an idle socket.
         if let Some(socket) = own.filter(|socket| !socket.is_closed()) {
             return Ok(socket);
@@ -94,23 +100,24 @@ impl Pool {
     /// Takes back a socket whose request has its response.
     pub(crate) fn put(&self, socket: Socket) {
         let mut state = lock(&self.state);
-        state.idle.push(socket);
+        state.idle.push((socket, Instant::now()));
         state.last_response = Some(Instant::now());
         drop(state);
         self.turns.add_permits(1);
 
         if self.open.receiver_count() > KEPT_SOCKETS {
-            drop(self.take_if(is_spare));
+            drop(self.take_at(first_spare));
         }
+        drop(self.take_at(first_surplus));
     }
 
-    /// Removes a matching idle socket, unless waiting lanes need all of them.
-    fn take_if(&self, matches: impl Fn(&Socket) -> bool) -> Option<Socket> {
+    /// Removes the idle socket that `find` selects, unless waiting lanes need all of them.
+    fn take_at(&self, find: impl Fn(&[(Socket, Instant)]) -> Option<usize>) -> Option<Socket> {
         let mut state = lock(&self.state);
-        let index = state.idle.iter().position(matches)?;
+        let index = find(&state.idle)?;
 
         self.turns.try_acquire().ok()?.forget();
-        Some(state.idle.remove(index))
+        Some(state.idle.remove(index).0)
     }
 
     fn recent_refusal(&self) -> Option<StoreError> {
@@ -180,7 +187,7 @@ impl Pool {
             self.turns.acquire().await.ok()?.forget();
 
             let idle = &mut lock(&self.state).idle;
-            let socket = idle.remove(idle.iter().position(is_spare).unwrap_or(0));
+            let (socket, _) = idle.remove(first_spare(idle).unwrap_or(0));
             if !socket.is_closed() {
                 return Some(socket);
             }
@@ -199,8 +206,17 @@ impl Pool {
     }
 }
 
-fn is_spare(socket: &Socket) -> bool {
-    socket.owner().strong_count() == 0
+/// Finds a socket without a lane.
+fn first_spare(idle: &[(Socket, Instant)]) -> Option<usize> {
+    idle.iter().position(|(socket, _)| socket.owner().strong_count() == 0)
+}
+
+/// Finds a socket whose lanes have long used only another one.
+fn first_surplus(idle: &[(Socket, Instant)]) -> Option<usize> {
+    let (latest, _) = idle.last().filter(|(socket, _)| socket.owner().strong_count() > 0)?;
+    idle.iter().position(|(socket, used_at)| {
+        used_at.elapsed() > SECOND_SOCKET_FOR && socket.owner().ptr_eq(&latest.owner())
+    })
 }
 
 impl fmt::Debug for Pool {

@@ -14,10 +14,10 @@ use pogo_core::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    NAME,
+    NAME, Schema,
     connection::Connection,
     lane::Lane,
-    pacing::{LONG_PAUSE, Pause, Poll},
+    pacing::{IDLE_AFTER, IDLE_PAUSE, LONG_PAUSE, Pause, Poll},
     values::{Argument, Reply, bigint},
 };
 
@@ -26,21 +26,26 @@ use crate::{
 pub(crate) struct Reader {
     connection: Arc<Connection>,
     cluster: ClusterName,
+    schema: Schema,
     lane: Lane,
     /// Whether notifications arrive, once that has been tested.
     is_listening: Option<bool>,
     /// The wait before the next poll, unless entries are left.
     pause: Option<Pause>,
+    /// When the log last grew.
+    active_at: Instant,
 }
 
 impl Reader {
-    pub(crate) fn new(connection: Arc<Connection>, cluster: ClusterName) -> Self {
+    pub(crate) fn new(connection: Arc<Connection>, cluster: ClusterName, schema: Schema) -> Self {
         Self {
             lane: connection.feed.reopened(),
             connection,
             cluster,
+            schema,
             is_listening: None,
             pause: None,
+            active_at: Instant::now(),
         }
     }
 
@@ -50,6 +55,16 @@ impl Reader {
         arguments: &[&dyn Argument],
     ) -> Result<Reply, StoreError> {
         self.connection.call(&self.lane, procedure, arguments).await
+    }
+
+    /// Waits for a notification, at most for the interval of an idle feed. Returns whether the log may have entries after `after`.
+    async fn may_have_grown(&self, after: i64) -> Result<bool, StoreError> {
+        if self.lane.is_notified_within(IDLE_PAUSE).await {
+            return Ok(true);
+        }
+
+        let query = format!("pogo.newest_v1({{scope}}) IS DISTINCT FROM {after} AS has_changed");
+        self.connection.select(&self.lane, &self.schema, &query).await?.get("has_changed")
     }
 
     /// Listens to the scope's channel if a test notification arrives.
@@ -104,7 +119,12 @@ impl LogReader for Reader {
             self.is_listening = Some(self.listen().await.unwrap_or(false));
         }
 
-        if let Some(Pause { fixed, unless_notified }) = self.pause {
+        if self.is_listening == Some(true) && self.active_at.elapsed() > IDLE_AFTER {
+            if !self.may_have_grown(after).await? {
+                return Ok(Vec::new());
+            }
+            self.active_at = Instant::now();
+        } else if let Some(Pause { fixed, unless_notified }) = self.pause {
             // Even a timer of no length waits for the next tick.
             if !fixed.is_zero() {
                 sleep(fixed).await;
@@ -115,6 +135,10 @@ impl LogReader for Reader {
         let began = Instant::now();
         let reply = self.call("feed_v1", &[&after, &bigint(limit)]).await?;
         let entries = entries(&reply)?;
+
+        if !entries.is_empty() {
+            self.active_at = Instant::now();
+        }
 
         let poll = Poll::of(&entries, began.elapsed());
         let has_more: bool = reply.get("has_more")?;

@@ -138,7 +138,7 @@ impl LogStore for Store {
     }
 
     async fn open_reader(&self, beside: &Arc<Connection>) -> Result<Reader, StoreError> {
-        Ok(Reader::new(Arc::clone(beside), self.cluster.clone()))
+        Ok(Reader::new(Arc::clone(beside), self.cluster.clone(), self.config.schema.clone()))
     }
 
     async fn read_generation(
