@@ -108,6 +108,11 @@ impl Inspect<'_> {
         (query.is_lost || query.idle > sequence).then_some(query)
     }
 
+    /// Returns the size of the child's stored state, as far as this member knows it.
+    pub(crate) fn state_bytes(self, id: &ChildId) -> usize {
+        self.node().children.get(id).map_or(0, |child| child.stored().stored_bytes())
+    }
+
     /// Returns `None` if the child does not exist or has ended.
     pub(crate) fn state_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;

@@ -269,7 +269,7 @@ impl Pages {
 
         let child = |(id, spec)| DumpedChild { state: self.states.remove(&id), id, spec };
         let children: Vec<_> = self.specs.into_iter().map(child).collect();
-        let batches = batches(&children, |child| child.state.is_some());
+        let batches = batches(&children, |child| super::assumed_bytes(child.state.is_some()));
         let batches = batches.into_iter().map(Vec::from).collect();
         Dump { spool: self.spool, batches, rows: self.rows, count: children.len(), obstacle: None }
     }

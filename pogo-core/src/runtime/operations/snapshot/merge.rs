@@ -126,7 +126,7 @@ impl<'a> Merge<'a> {
     fn batches_of(&self, select: impl Fn(&IndexedChild) -> bool) -> Vec<Vec<usize>> {
         let selected: Vec<_> =
             self.children.iter().enumerate().filter(|(_, child)| select(child)).collect();
-        let batches = batches(&selected, |(_, child)| child.has_state).into_iter();
+        let batches = batches(&selected, |(_, child)| child.largest_value).into_iter();
         batches.map(|batch| batch.iter().map(|(at, _)| *at).collect()).collect()
     }
 

@@ -45,8 +45,10 @@ use crate::{
 
 /// The maximum number of children per backend request.
 const BATCH: usize = 250;
-/// The maximum number of children with state per request. Each may have a megabyte.
+/// The maximum number of children with a large state per request. Each may have a megabyte.
 pub(super) const STATEFUL_BATCH: usize = 16;
+/// A state of this size counts as large. Smaller ones count in proportion.
+const LARGE_STATE: usize = 64 * 1024;
 
 /// An error from saving or restoring a snapshot.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -150,18 +152,34 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Splits children into the batches in which their records are read and written.
-fn batches<T>(children: &[T], has_state: impl Fn(&T) -> bool) -> Vec<&[T]> {
+fn batches<T>(children: &[T], state_bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let mut count = 0;
-    let mut stateful = 0;
+    let mut bytes = 0;
     let ends_batch = |child: &T| {
         count += 1;
-        stateful += usize::from(has_state(child));
-        let is_full = count == BATCH || stateful == STATEFUL_BATCH;
+        bytes += state_bytes(child).min(LARGE_STATE);
+        let is_full = count == BATCH || bytes >= STATEFUL_BATCH * LARGE_STATE;
         if is_full {
             count = 0;
-            stateful = 0;
+            bytes = 0;
         }
         is_full
     };
     children.split_inclusive(ends_batch).collect()
+}
+
+/// Returns the size to assume for a state whose size is unknown.
+const fn assumed_bytes(has_state: bool) -> usize {
+    if has_state { LARGE_STATE } else { 0 }
+}
+
+#[cfg(test)]
+mod batch_tests {
+    use super::*;
+
+    #[test]
+    fn batch_has_many_small_states_or_few_large_ones() {
+        let first = |bytes: usize| batches(&[bytes; 1_000], |bytes| *bytes)[0].len();
+        assert_eq!([0, 100, 16 * 1024, 1 << 20].map(first), [BATCH, BATCH, 64, STATEFUL_BATCH]);
+    }
 }

@@ -58,7 +58,7 @@ impl Import<'_> {
             progress(self.report);
         }
 
-        for batch in batches(&targets.children, |child| child.has_state) {
+        for batch in batches(&targets.children, |child| child.largest_value) {
             let mut rows = Vec::new();
             for (indexed, child) in batch.iter().zip(source.children(batch.to_vec()).await?) {
                 match SavedRow::of_child(&child) {

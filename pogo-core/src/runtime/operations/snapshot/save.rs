@@ -76,7 +76,7 @@ async fn add_each_child(
     why_inexact: &str,
 ) -> Result<(), SnapshotError> {
     let listed = list_children(member, snapshot, why_inexact).await?;
-    for batch in batches(&listed, |(_, has_state)| *has_state) {
+    for batch in batches(&listed, |(_, has_state)| super::assumed_bytes(*has_state)) {
         let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
         let stored = member.retrying(|| member.get_children(&ids)).await?;
 

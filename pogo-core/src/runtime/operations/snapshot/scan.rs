@@ -4,7 +4,7 @@ use std::{collections::VecDeque, fmt};
 
 use serde_json::value::RawValue;
 
-use super::{STATEFUL_BATCH, SnapshotError};
+use super::{BATCH, SnapshotError, batches};
 use crate::{
     id::{ChildId, Kind},
     node::features::snapshot::{FoundStates, is_runnable},
@@ -78,7 +78,7 @@ impl StateScan {
             self.list_page().await?;
         }
 
-        let ids: Vec<_> = self.unread.iter().take(STATEFUL_BATCH).cloned().collect();
+        let ids = self.next_ids().await?;
         let read = || read_latest_states(&self.member, &ids);
         let mut children = self.member.retrying(read).await?;
         if children.iter().any(|(_, state)| state.is_none()) {
@@ -88,6 +88,20 @@ impl StateScan {
 
         self.unread.drain(..ids.len());
         Ok(Some(children))
+    }
+
+    /// Returns as many unread children as fit into one request.
+    async fn next_ids(&self) -> Result<Vec<ChildId>, SnapshotError> {
+        let mut ids: Vec<_> = self.unread.iter().take(BATCH).cloned().collect();
+
+        let listed = ids.clone();
+        let sizes = self
+            .member
+            .read(move |node| listed.iter().map(|id| node.state_bytes(id)).collect::<Vec<_>>());
+
+        let sizes = sizes.await?;
+        ids.truncate(batches(&sizes, |bytes| *bytes).first().map_or(0, |batch| batch.len()));
+        Ok(ids)
     }
 
     async fn next_rows(&mut self, kind: Kind) -> Result<Vec<ScannedChild>, SnapshotError> {

@@ -83,7 +83,8 @@ impl<B> Supervisor<B> {
             Ok(dump) => (dump.count, Children::Dumped(Box::new(dump))),
             Err(reason) => {
                 let listed = list_stored_children(member, &mut outline, &reason).await?;
-                let batches = batches(&listed, |child| child.has_state).into_iter().map(Vec::from);
+                let batches = batches(&listed, |child| super::assumed_bytes(child.has_state));
+                let batches = batches.into_iter().map(Vec::from);
                 (listed.len(), Children::Listed { batches: batches.collect(), reason })
             }
         };
