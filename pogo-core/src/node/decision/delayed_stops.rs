@@ -41,7 +41,10 @@ impl Node {
 
     /// Queues stops whose wait may have ended for reconciliation. Returns `false` if there are none.
     pub(super) fn revisit_delayed_stops(&mut self) -> bool {
-        let ids = if let Some(affected) = self.disruptions.groups.take_affected(self.boot) {
+        let disruptions = &mut self.disruptions;
+        let ids = if let Some(affected) =
+            disruptions.groups.take_affected(self.boot, &disruptions.await_echo)
+        {
             affected
         } else if !self.disruptions.await_storage.is_empty() && self.member_facts().can_store() {
             Vec::from_iter(std::mem::take(&mut self.disruptions.await_storage))

@@ -48,6 +48,8 @@ struct Group {
     movable: usize,
     /// The local children that no other member can run, and that wait for the others to move.
     stranded: BTreeSet<ChildId>,
+    /// Whether an announced stop may have waited for a rival or a holder, and has not been revisited since.
+    may_be_blocked: bool,
 }
 
 impl Group {
@@ -76,8 +78,13 @@ impl Group {
         self.movable -= usize::from(!is_announced && on_drain == OnDrain::Moves);
         match self.holders.get_mut(&holder) {
             Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => drop(self.holders.remove(&holder)),
+            Some(_) | None => self.may_be_blocked |= self.holders.remove(&holder).is_some(),
         }
+    }
+
+    /// Returns the number of announcements beyond the budget.
+    fn excess(&self) -> usize {
+        (self.down + self.announced.len()).saturating_sub(disruption_budget(self.size))
     }
 
     fn free_places(&self) -> usize {
@@ -116,12 +123,16 @@ impl Groups {
             && let Some(group) = self.by_name.get_mut(&name)
         {
             group.remove(id, condition);
+            // The budget shrinks with the group.
+            group.may_be_blocked |= group.excess() > 0;
             self.changed.insert(name);
         }
         let Some((name, condition)) = entry else { return };
         let known = self.by_name.get_key_value(name).map(|(name, _)| Arc::clone(name));
         let name = known.unwrap_or_else(|| name.into());
-        self.by_name.entry(Arc::clone(&name)).or_default().add(id, condition);
+        let group = self.by_name.entry(Arc::clone(&name)).or_default();
+        group.add(id, condition);
+        group.may_be_blocked |= group.excess() > 0;
         self.entries.insert(id.clone(), (Arc::clone(&name), condition));
         self.changed.insert(name);
     }
@@ -181,7 +192,13 @@ impl Groups {
     }
 
     /// Returns the children of one changed group whose verdict may differ now, or `None` if no group has changed.
-    pub(in crate::node) fn take_affected(&mut self, me: BootId) -> Option<Vec<ChildId>> {
+    ///
+    /// `blocked` has the announced children that wait only for the group. Those that wait for anything else are revisited then.
+    pub(in crate::node) fn take_affected(
+        &mut self,
+        me: BootId,
+        blocked: &BTreeSet<ChildId>,
+    ) -> Option<Vec<ChildId>> {
         let name = self.changed.pop_first()?;
         let Some(group) = self.by_name.get_mut(&name) else { return Some(Vec::new()) };
         let mut affected: Vec<_> =
@@ -195,7 +212,15 @@ impl Groups {
         }
 
         let is_mine = |id: &&ChildId| matches!(self.entries.get(*id), Some((_, Condition::Ready { holder, .. })) if *holder == me);
-        affected.extend(group.announced.iter().filter(is_mine).cloned());
+        let excess = group.excess();
+        if excess > 0 {
+            // The highest ids have no precedence, and must withdraw.
+            affected.extend(group.announced.iter().rev().take(excess).filter(is_mine).cloned());
+            group.may_be_blocked = true;
+        } else if std::mem::take(&mut group.may_be_blocked) {
+            affected.extend(blocked.intersection(&group.announced).cloned());
+        }
+
         if group.size == 0 {
             self.by_name.remove(&name);
         }

@@ -31,7 +31,7 @@ pub(super) struct Disruptions {
     pub(super) groups: Groups,
     pub(super) barrier: Barrier,
     pub(super) reservations: Reservations,
-    /// The children whose stop is announced, and may be waiting for an echo.
+    /// The children whose stop is announced, and waits for an echo or for a rival to withdraw.
     pub(super) await_echo: BTreeSet<ChildId>,
     /// The children that wait for the backend to accept state again.
     pub(super) await_storage: BTreeSet<ChildId>,
@@ -68,7 +68,7 @@ impl Disruptions {
     }
 
     fn enqueue(&mut self, id: &ChildId, verdict: Verdict) {
-        if verdict.stage == Stage::Announced {
+        if verdict.stage == Stage::Announced && verdict.delay.is_none() {
             self.await_echo.insert(id.clone());
         } else {
             self.await_echo.remove(id);

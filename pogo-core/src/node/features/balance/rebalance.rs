@@ -67,6 +67,10 @@ pub(super) fn plan(planner: Planner<'_>, loads: &mut Loads, may_fill: bool) -> V
         loads.orphans().into_iter().map(|id| (loads.relocate(&id, None), id)).collect();
     let mut pass = Pass { planner, loads, limits, moves: Vec::new() };
     for key in pass.loads.take_changed_groups() {
+        if pass.is_evenly_spread(&key) {
+            continue;
+        }
+
         let children = pass.loads.group(&key).into_iter().flat_map(|group| &group.children);
         let children: Vec<_> = children.cloned().collect();
         match *key {
@@ -170,6 +174,20 @@ impl Pass<'_> {
                 self.add(vec![id.clone()], from, to, MoveReason::Colocate);
             }
         }
+    }
+
+    /// Returns whether `key` is a `spread` group that no move can improve. This does not look at each of its children.
+    fn is_evenly_spread(&self, key: &GroupKey) -> bool {
+        let group = self.loads.group(key).filter(|_| matches!(key, GroupKey::Spread { .. }));
+        let Some((group, any)) = group.and_then(|group| Some((group, group.children.first()?)))
+        else {
+            return false;
+        };
+
+        group.counts.iter().all(|(from, _)| {
+            let crowding = self.planner.crowding_without(self.loads, any, Some(from));
+            self.planner.policy.weights.keys().all(|to| crowding(*to) >= crowding(from))
+        })
     }
 
     /// Moves the children of a group to less crowded members, starting with the most crowded one.
