@@ -97,6 +97,23 @@ async fn member_that_cannot_run_singletons_names_both_remedies() {
     }
 }
 
+#[cfg(feature = "gossip")]
+#[tokio::test]
+async fn workers_of_many_members_are_not_left_to_a_few_voters() {
+    let start = |name: &str, seeds: &str| {
+        let url = format!("gossip://127.0.0.1:0?quorum=1&accept_loss=yes&name={name}{seeds}");
+        Supervisor::builder("test").backend(url).job(feeds(Vec::new()).1, serve).start()
+    };
+    let voter = start("a", "").await.unwrap();
+    let seeds = format!("&seeds={}", voter.me().await.unwrap().address.unwrap());
+
+    // A deploy can add as many members as there are voters.
+    let _successor = start("b", &seeds).await.unwrap();
+
+    let error = start("c", &seeds).await.unwrap_err().to_string();
+    assert!(error.contains("use a store") && error.contains("Exclusivity::Available"), "{error}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn changed_workers_take_turns() {
     for (max_starts, most_down) in [(1, 1), (100, 3)] {

@@ -16,13 +16,18 @@ mod serve;
 mod wallet;
 
 /// Counts its starts in a checkpoint, and appends each count to a file in the directory that all members share.
+/// It holds a lock on that file while it runs.
 #[cfg(target_os = "linux")]
 async fn count_starts(name: String, cx: pogo::ChildContext<u64>) -> pogo::Exit {
     use std::{fs::File, io::Write};
 
+    let mut file = File::options().create(true).append(true).open(format!("{name}.starts"))?;
+    if file.try_lock().is_err() {
+        File::create(format!("{name}.duplicate"))?;
+    }
+
     let starts = cx.inherited()?.unwrap_or(0) + 1;
     cx.checkpoint(&starts).await?;
-    let mut file = File::options().create(true).append(true).open(format!("{name}.starts"))?;
     file.write_all(format!("{starts}\n").as_bytes())?;
     cx.stopping().await;
     Ok(())
@@ -39,9 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(async {
         let builder = Supervisor::builder("bank").backend(url);
-        let builder = builder
-            .tasks("task", requests::TASKS, count_starts)
-            .configure("task", |spec| spec.exclusivity(pogo::Exclusivity::Available));
+        let builder = builder.tasks("task", requests::TASKS, count_starts);
 
         if std::env::args().any(|argument| argument == "--sharded") {
             let member = builder.kind(wallet::row::Wallet::kind()).start().await?;

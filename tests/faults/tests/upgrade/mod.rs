@@ -100,9 +100,19 @@ fn check_tasks(cluster: &Cluster, at: usize) -> u64 {
             Ok(text.lines().map(|it| it.parse().unwrap()).collect())
         });
         assert!(counts.is_sorted(), "{name} has lost a checkpoint: {counts:?}");
+        assert!(!path.with_extension("duplicate").exists(), "{name} has run twice");
         counts[counts.len() - 1]
     });
     starts.into_iter().min().unwrap()
+}
+
+/// Waits until the given number of tasks are singletons, which they are by default only in this release.
+fn await_singletons(cluster: &Cluster, at: usize, count: usize) {
+    eventually("the tasks have the mode of the release", WITHIN, || {
+        let specs: Vec<Value> = cluster.query(at, "children --kind task --specs");
+        let singletons = specs.iter().filter(|spec| spec["exclusivity"] == "singleton").count();
+        if singletons == count { Ok(()) } else { Err(specs) }
+    });
 }
 
 fn upgrade_and_rollback_lose_nothing(backend: Backend, members: &[Settings]) {
@@ -139,6 +149,11 @@ fn upgrade_and_rollback_lose_nothing(backend: Backend, members: &[Settings]) {
             expect_balance(&cluster, member, "payee", OPENING + paid);
         }
         open(&cluster, at, "payer", OPENING);
+        match (at, version) {
+            (2, Version::Current) => await_singletons(&cluster, at, TASKS.len()),
+            (0, Version::Released) | (_, Version::Current) => await_singletons(&cluster, at, 0),
+            (_, Version::Released) => {}
+        }
         check_tasks(&cluster, at);
         save_exactly(&cluster, at, &cluster.directory().join("mixed.snapshot"));
     }
