@@ -78,7 +78,7 @@ tests:
   alerts      every Prometheus alert fires when it should
   manifests   the Kubernetes manifests match Kubernetes' schemas
   sim         random clusters keep every promise and invariant in the simulator
-  counts      messages, allocations, instructions and memory stay within their limits
+  counts      messages, allocations, instructions and memory stay within their limits, and grow linearly
   doctest     the code examples in the documentation
   package     the crates can be packaged (soak: examples build outside the checkout, from the packages and from git)
 

@@ -28,7 +28,7 @@ REQUIREMENTS=(
     "openssl|command -v openssl|install_package openssl|network latency"
     "util-linux|command -v unshare && command -v setpriv|install_package util-linux|network wan stores load versions mutants faults upgrade latency"
     "network namespaces|with_network_privileges true|explain_namespaces|network wan faults upgrade latency"
-    "Python|command -v python3|install_package python3|wan book manifests"
+    "Python|command -v python3|install_package python3|counts wan book manifests"
     "VDE|command -v vde_switch && command -v wirefilter|install_package vde-switch vde-wirefilter|wan"
     "etcd, Redis and PostgreSQL, or Docker to run them|store_servers_work|install_store_servers|stores load mutants latency"
     "etcd and Redis programs|etcd --version && redis-server --version|install_package etcd-server redis-server|faults upgrade"

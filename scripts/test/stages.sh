@@ -184,6 +184,9 @@ stage_sim() {
 }
 
 stage_counts() {
+    local cases=()
+    if is_soak; then cases=(--all); fi
+    scripts/growth.py "$TARGET/debug/examples/growth" "${cases[@]}"
     scripts/counts.sh --no-build
 }
 

@@ -11,9 +11,9 @@ use std::{
 
 use pogo_core::{
     id::{BootId, ChildId, IdError, Kind, MemberName, RequestId, RunId},
-    membership::{Event, MemberMetadata, MembershipError, NameChoice},
+    membership::{Event, MemberMetadata, MembershipError, MembershipRequest, NameChoice},
     memory::{Crash, Hub, HubConfig, SessionId},
-    node::{Config, ExitReason, Input, Node, Output, Reply, Request, RunEnd, StartMode},
+    node::{Config, Contact, ExitReason, Input, Node, Output, Reply, Request, RunEnd, StartMode},
     spec::{Args, ChildSpec},
     time::{Now, Timestamp, WallTime},
 };
@@ -27,6 +27,8 @@ pub struct Work {
     pub outputs: u64,
     /// Outputs that are backend requests.
     pub requests: u64,
+    /// The size of the values that those requests write.
+    pub bytes: usize,
     /// Processor time spent in nodes.
     pub busy: Duration,
 }
@@ -39,6 +41,7 @@ impl Work {
             inputs: self.inputs - earlier.inputs,
             outputs: self.outputs - earlier.outputs,
             requests: self.requests - earlier.requests,
+            bytes: self.bytes - earlier.bytes,
             busy: self.busy.saturating_sub(earlier.busy),
         }
     }
@@ -52,6 +55,7 @@ pub struct Cluster {
     members: Vec<Member>,
     work: Work,
     clock: fn() -> Duration,
+    configure: fn(&mut Config),
     boots: u128,
     last: RequestId,
 }
@@ -103,8 +107,21 @@ impl Cluster {
     /// # Errors
     /// Fails if the backend rejects a join.
     pub fn timed_by(members: u32, clock: fn() -> Duration) -> Result<Self, MembershipError> {
+        Self::configured(members, clock, |_| {})
+    }
+
+    /// Like [`Self::timed_by`], and `configure` changes the settings of each member.
+    ///
+    /// # Errors
+    /// Fails if the backend rejects a join.
+    pub fn configured(
+        members: u32,
+        clock: fn() -> Duration,
+        configure: fn(&mut Config),
+    ) -> Result<Self, MembershipError> {
         let mut cluster = Self {
             clock,
+            configure,
             hub: Hub::new(HubConfig::default()),
             now: Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) },
             members: Vec::new(),
@@ -130,6 +147,9 @@ impl Cluster {
         config.metadata =
             MemberMetadata { kinds: [Kind::new(KIND)?].into(), ..MemberMetadata::default() };
         config.min_members = NonZeroU32::new(min_members).unwrap_or(NonZeroU32::MIN);
+        config.metadata.labels.insert("zone".to_owned(), (self.boots % 2).to_string());
+        (self.configure)(&mut config);
+
         let name = MemberName::new(name)?;
         let choice = NameChoice::Exactly(name.clone());
         let (session, me) = self.hub.join(self.now, &choice, boot, config.metadata.clone())?;
@@ -275,7 +295,10 @@ impl Member {
         work.inputs += 1;
         for output in outputs {
             work.outputs += 1;
-            work.requests += u64::from(matches!(output, Output::Membership(..)));
+            if let Output::Membership(_, request) = &output {
+                work.requests += 1;
+                work.bytes += written_bytes(request);
+            }
             self.execute(hub, now, output);
         }
     }
@@ -297,9 +320,23 @@ impl Member {
                 let end = RunEnd { reason: ExitReason::Normal, finished: false, state: None };
                 self.inputs.push_back(Input::ChildExited { child, run, end });
             }
+            Output::ReadContact => {
+                let lease = hub.lease_deadline(now.mono, self.session);
+                self.inputs.push_back(Input::Contact(Contact { lease, answered: Vec::new() }));
+            }
             Output::Reply(_, reply) => self.replies.push(reply),
             Output::Rejoin | Output::Absorb { .. } | Output::Event(_) | Output::Stopped | _ => {}
         }
+    }
+}
+
+fn written_bytes(request: &MembershipRequest) -> usize {
+    if let MembershipRequest::Publish(updates) = request {
+        updates.iter().filter_map(|update| update.value.as_deref()).map(<[u8]>::len).sum()
+    } else if let MembershipRequest::Put(puts) | MembershipRequest::PutToQuorum(puts, _) = request {
+        puts.iter().filter_map(|put| put.record.value.as_deref()).map(<[u8]>::len).sum()
+    } else {
+        0
     }
 }
 
