@@ -23,7 +23,7 @@ use crate::{Entity, json::decode, stored::Contents};
 ///
 /// * A scan reads the backend, so it wakes no entity. Any member can scan, including a client.
 /// * It includes idle and paused entities, and skips deleted ones.
-/// * It holds at most 16 states and 4,096 names in memory. For a sharded kind, it holds 256 states or about 4 MiB.
+/// * It holds 4,096 names in memory, and up to 250 small states or 16 large ones. For a sharded kind, it holds 256 states or about 4 MiB.
 /// * It is not a snapshot. Each state is read at its own moment, and an entity that is created or deleted meanwhile may or
 ///   may not appear. No name appears twice.
 /// * If a state cannot be decoded or has been lost, its item is an error with the entity's name, and the scan continues.

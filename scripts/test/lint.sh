@@ -89,7 +89,7 @@ stage_rules() {
 
     # The excluded files sleep in virtual time, except for the benchmark of overload and the cart's effect, which sleep as their work.
     # The benchmark of failovers sleeps for its warm-up and between its writes.
-    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/failover|kit/on_demand|facade/workers|examples/customers|tenants/tests|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/failover|kit/on_demand|facade/workers|customers|tenants/tests|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 

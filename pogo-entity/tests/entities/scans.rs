@@ -104,7 +104,7 @@ fn undecodable_state_is_an_error_with_the_name_and_without_the_value() {
 async fn client_scans_several_batches_and_skips_an_entity_that_is_stopped_meanwhile() {
     let builder = || Supervisor::<MemoryOnly>::builder("scan").backend("memory://scan");
     let member = builder().name("a").kind(Account::kind(Arc::default())).start().await.unwrap();
-    let names: Vec<_> = (10..50).map(|it| it.to_string()).collect();
+    let names: Vec<_> = (100..400).map(|it| it.to_string()).collect();
     for name in &names {
         let account = Account::named(&member, name).unwrap();
         account.write(Account::add, Then::Reply).within(MINUTE).await.unwrap();
@@ -112,8 +112,8 @@ async fn client_scans_several_batches_and_skips_an_entity_that_is_stopped_meanwh
     let client = builder().client().start().await.unwrap();
     let mut scan = Scan::<Account>::new(&client).map(|it| it.unwrap().0);
     assert_eq!(scan.next().await.as_ref(), names.first());
-    member.terminate_child(&"account/49".parse().unwrap()).await.unwrap();
-    assert_eq!(scan.collect::<Vec<_>>().await, names[1..39]);
+    member.terminate_child(&"account/399".parse().unwrap()).await.unwrap();
+    assert_eq!(scan.collect::<Vec<_>>().await, names[1..299]);
 }
 
 homes::also_in_rows!(
