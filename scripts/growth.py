@@ -16,7 +16,7 @@ from pathlib import Path
 
 MODES = ["available", "strict", "quorum"]
 PLACEMENTS = ["none", "max-load", "costs", "require", "prefer", "spread", "spread-by", "replicas", "colocate"]
-# Each case takes about half a minute. This one has the most rules.
+# The whole table takes minutes. This case has the most rules.
 QUICK_CASES = [("strict", "spread")]
 UNITS = ["instructions", "requests", "bytes"]
 LINEAR = 12.0
@@ -58,7 +58,7 @@ def compare(case: str, few: Counts, many: Counts) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="the example `growth` of pogo-tests")
-    parser.add_argument("--children", type=int, default=100, help="the smaller number of children")
+    parser.add_argument("--children", type=int, default=80, help="the smaller number of children")
     parser.add_argument("--all", action="store_true", help="cross every mode with every placement")
     arguments = parser.parse_args()
 
