@@ -243,20 +243,20 @@ async fn restore_stays_unfinished_if_the_store_loses_only_the_writes_after_its_m
     assert!(target.unfinished_restore().await.unwrap().is_some());
 }
 
-/// Drops a restore once it has stored its marker.
+/// Drops a restore once it has stored its marker. It unwinds, because the rest of a restore can complete without a wait.
 async fn interrupt_restore(target: &Supervisor, snapshot: &ClusterSnapshot) {
-    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    use std::panic::{AssertUnwindSafe, resume_unwind};
+
+    use futures_util::FutureExt as _;
+
     let restore = target.restore_snapshot(snapshot, RestoreOptions::default(), |report| {
         if report.restored > 0 {
-            sender.send(()).unwrap();
+            resume_unwind(Box::new(()));
         }
     });
 
-    tokio::select! {
-        biased;
-        _ = reports.recv() => {}
-        result = restore => panic!("the restore has ended: {result:?}"),
-    }
+    let cause = AssertUnwindSafe(restore).catch_unwind().await.unwrap_err();
+    assert!(cause.is::<()>(), "the restore has panicked");
 }
 
 #[tokio::test]
