@@ -43,9 +43,11 @@ async fn trial(
 
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        let (running, rows) = (running.clone(), rows.clone());
+        let rows = rows.clone();
         let load = move || std::future::ready(std::io::Result::Ok((0..*rows.borrow()).collect()));
         let job = Job::<u32>::for_rows(WORKERS, DRAIN_WITHIN, load).configure(settings);
+
+        let running = running.clone();
         let builder = Supervisor::builder(scope).backend(url).name(name);
         members.push(builder.job(job, move |_, cx| work(running.clone(), cx)).start().await?);
     }
