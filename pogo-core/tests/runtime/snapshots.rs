@@ -312,3 +312,41 @@ async fn member_of_the_lost_cluster_is_refused_until_it_is_restarted() {
     let restarted = member(cluster.member("old")).await;
     assert!(restarted.lookup(&id("later")).await.unwrap().is_none());
 }
+
+/// Starts a member with `count` children, each with a state of about `bytes`.
+async fn member_with_states(count: usize, bytes: usize) -> Supervisor {
+    let keep = |bytes: usize, cx: ChildContext<String>| async move {
+        cx.checkpoint(&"x".repeat(bytes)).await?;
+        cx.ready_at("stored".to_owned());
+        cx.stopping().await;
+        Exit::Ok(())
+    };
+    let member = ready(alone().kind_fn("sized", keep)).await;
+
+    for name in (0..count).map(|number| number.to_string()) {
+        member.start_child(child("sized", &name, &bytes)).await.unwrap();
+        eventually("the state is stored", || async {
+            member.lookup(&id(&name)).await.unwrap().and_then(|child| child.endpoint).ok_or(())
+        })
+        .await;
+    }
+    member
+}
+
+#[tokio::test]
+async fn batch_of_a_restore_is_limited_by_the_states_that_it_replaces() {
+    let small = member_with_states(20, 10).await.save_snapshot().await.unwrap();
+
+    for (existing, first_batch) in [(0, 20), (20, 16)] {
+        let target = member_with_states(existing, 70_000).await;
+        let mut options = RestoreOptions::default();
+        options.overwrite = true;
+
+        let mut counts = Vec::new();
+        target
+            .restore_snapshot(&small, options, |report| counts.push(report.restored))
+            .await
+            .unwrap();
+        assert_eq!(counts.into_iter().find(|count| *count > 0), Some(first_batch));
+    }
+}

@@ -108,9 +108,10 @@ impl Inspect<'_> {
         (query.is_lost || query.idle > sequence).then_some(query)
     }
 
-    /// Returns the size of the child's stored state, as far as this member knows it.
-    pub(crate) fn state_bytes(self, id: &ChildId) -> usize {
-        self.node().children.get(id).map_or(0, |child| child.stored().stored_bytes())
+    /// Returns the size of the child's stored state, or `None` if the child exists and this member knows no size for it.
+    pub(crate) fn state_bytes(self, id: &ChildId) -> Option<usize> {
+        let Some(child) = self.node().children.get(id) else { return Some(0) };
+        Some(child.stored().stored_bytes()).filter(|bytes| *bytes > 0)
     }
 
     /// Returns `None` if the child does not exist or has ended.

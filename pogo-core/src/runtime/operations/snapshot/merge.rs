@@ -14,6 +14,7 @@ use super::{
     revival::without_outdated_schedule,
     source::Source,
     state::accept_rollbacks,
+    stored_sizes,
     target::Target,
 };
 use crate::{
@@ -89,8 +90,10 @@ impl<'a> Merge<'a> {
         mut self,
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
+        let sizes = self.sizes().await?;
+
         if !self.options.dry_run && !self.options.overwrite {
-            for batch in self.batches_of(|child| child.has_state) {
+            for batch in self.batches_of(&sizes, |child| child.has_state) {
                 self.prepare(&batch).await?;
                 progress(&self.report);
             }
@@ -98,7 +101,7 @@ impl<'a> Merge<'a> {
         }
 
         for phase in [Phase::Inactive, Phase::Passive, Phase::Held, Phase::Active] {
-            let batches = self.batches_of(|child| self.phase(child) == phase);
+            let batches = self.batches_of(&sizes, |child| self.phase(child) == phase);
             for batch in &batches {
                 if phase == Phase::Held {
                     self.change_specs(batch, held_spec).await?;
@@ -122,11 +125,28 @@ impl<'a> Merge<'a> {
         Ok(self.report)
     }
 
+    /// Returns the larger of each child's saved and stored state, because a batch holds both.
+    async fn sizes(&self) -> Result<Vec<usize>, SnapshotError> {
+        let ids = self.children.iter().map(|child| child.stateless.id.clone()).collect();
+        let stored = stored_sizes(&self.target.member, ids).await?;
+
+        Ok(self
+            .children
+            .iter()
+            .zip(stored)
+            .map(|(child, stored)| child.largest_value.max(stored))
+            .collect())
+    }
+
     /// Returns the positions of the selected children.
-    fn batches_of(&self, select: impl Fn(&IndexedChild) -> bool) -> Vec<Vec<usize>> {
-        let selected: Vec<_> =
-            self.children.iter().enumerate().filter(|(_, child)| select(child)).collect();
-        let batches = batches(&selected, |(_, child)| child.largest_value).into_iter();
+    fn batches_of(
+        &self,
+        sizes: &[usize],
+        select: impl Fn(&IndexedChild) -> bool,
+    ) -> Vec<Vec<usize>> {
+        let all = self.children.iter().zip(sizes).enumerate();
+        let selected: Vec<_> = all.filter(|(_, (child, _))| select(child)).collect();
+        let batches = batches(&selected, |(_, (_, bytes))| **bytes).into_iter();
         batches.map(|batch| batch.iter().map(|(at, _)| *at).collect()).collect()
     }
 

@@ -168,6 +168,15 @@ fn batches<T>(children: &[T], state_bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
     children.split_inclusive(ends_batch).collect()
 }
 
+/// Returns the size of each child's stored state, for [`batches`]. An unknown size counts as large.
+async fn stored_sizes(member: &Access, ids: Vec<ChildId>) -> Result<Vec<usize>, Stopped> {
+    member
+        .read(move |node| {
+            ids.iter().map(|id| node.state_bytes(id).unwrap_or(LARGE_STATE)).collect()
+        })
+        .await
+}
+
 /// Returns the size to assume for a state whose size is unknown.
 const fn assumed_bytes(has_state: bool) -> usize {
     if has_state { LARGE_STATE } else { 0 }

@@ -105,7 +105,7 @@ impl Target {
         let shared: Vec<_> = shared.cloned().collect();
         let now = self.member.clock().now().wall;
 
-        for batch in batches(&shared, |child| child.largest_value) {
+        for batch in batches(&shared, |child| super::assumed_bytes(child.has_state)) {
             let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
             let stored = self.get_children(&ids).await?;
 
@@ -155,7 +155,7 @@ pub(super) async fn incomplete_kinds(
     };
     let skipped: Vec<_> = children.iter().filter(is_skipped).collect();
 
-    for batch in batches(&skipped, |child| child.largest_value) {
+    for batch in batches(&skipped, |child| super::assumed_bytes(child.has_state)) {
         let ids: Vec<_> = batch.iter().map(|child| child.stateless.id.clone()).collect();
         let stored = member.retrying(|| member.get_children(&ids)).await?;
 

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, fmt};
 
 use serde_json::value::RawValue;
 
-use super::{BATCH, SnapshotError, batches};
+use super::{BATCH, SnapshotError, batches, stored_sizes};
 use crate::{
     id::{ChildId, Kind},
     node::features::snapshot::{FoundStates, is_runnable},
@@ -94,12 +94,7 @@ impl StateScan {
     async fn next_ids(&self) -> Result<Vec<ChildId>, SnapshotError> {
         let mut ids: Vec<_> = self.unread.iter().take(BATCH).cloned().collect();
 
-        let listed = ids.clone();
-        let sizes = self
-            .member
-            .read(move |node| listed.iter().map(|id| node.state_bytes(id)).collect::<Vec<_>>());
-
-        let sizes = sizes.await?;
+        let sizes = stored_sizes(&self.member, ids.clone()).await?;
         ids.truncate(batches(&sizes, |bytes| *bytes).first().map_or(0, |batch| batch.len()));
         Ok(ids)
     }
