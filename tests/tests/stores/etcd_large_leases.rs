@@ -10,6 +10,7 @@ use pogo_membership_etcd::EtcdMembership;
 
 use crate::{
     etcd::{EtcdServer, PASSWORD, USER},
+    holds::holds,
     members::{Member, WITHIN, assert_no_member_lost, config},
     wait::eventually,
 };
@@ -71,4 +72,9 @@ async fn many_claims_share_several_leases_that_last_as_long_as_the_session() {
 
     members[0].presence.leave().await.unwrap();
     assert_eq!(acquired(rival, &keys).await, keys.len(), "the claims outlast the session");
+
+    let successor = Member::join(&process(), "leases", "cedar").await;
+    holds(&successor).expel(&members[1].me, u64::MAX).await.unwrap();
+    let claims = successor.claims.as_ref().expect("claims");
+    assert_eq!(acquired(claims, &keys).await, keys.len(), "the claims outlast an expulsion");
 }

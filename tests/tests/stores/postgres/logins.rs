@@ -29,8 +29,35 @@ async fn member_works_on_one_connection_and_opens_more_when_it_may() {
     member.sees("its writes", |it| it.shared.contains_key(&Key::new("one/0"))).await;
 
     server.sql("ALTER ROLE shop CONNECTION LIMIT -1").await;
-    under_load(&member, server.shows(&format!("SELECT count(*) {SOCKETS}"), "4")).await;
+    let count = format!("SELECT count(*) {SOCKETS}");
+    // Reads and writes need a socket each only while they overlap.
+    let reads = async {
+        loop {
+            member.records.get(&[Key::new("one/0")]).await.unwrap();
+        }
+    };
+    let opens_four = async {
+        tokio::select! {
+            () = server.shows(&count, "4") => {}
+            () = reads => {}
+        }
+    };
+    under_load(&member, opens_four).await;
+
+    server.shows(&count, "3").await;
     assert_eq!(member.observed().reasons, [""; 0]);
+}
+
+#[tokio::test]
+async fn idle_member_only_compares_the_log_and_finds_a_change_without_a_notification() {
+    let server = PostgresServer::start().await;
+    let member = quiet_member(&server.endpoint(), "one").await;
+    let _other = quiet_member(&server.endpoint(), "two").await;
+    server.shows(&format!("SELECT count(*) {SOCKETS} AND query LIKE '%AS has_changed'"), "2").await;
+
+    server.sql("SELECT pogo.remove_member_v1(scope, session, 'f') FROM pogo.members WHERE name = 'two'").await;
+
+    member.sees("the failure", |observed| !observed.down.is_empty()).await;
 }
 
 #[tokio::test]
