@@ -125,6 +125,7 @@ impl Commits {
         // Only a failed handler leaves the child's alarm behind the entity's.
         let retry = stored.alarm.zip(wake).filter(|(alarm, at)| alarm < at);
         let stored = CopyOnWrite::new(stored);
+
         Self {
             child,
             settings,
@@ -150,7 +151,7 @@ impl Commits {
 
     /// Returns whether so many replies wait that further requests should stay in the mailbox.
     pub(crate) fn is_full(&mut self) -> bool {
-        let in_flight = self.write.as_mut().map(|it| &mut it.replies);
+        let in_flight = self.write.as_mut().map(|write| &mut write.replies);
         in_flight.into_iter().chain([&mut self.waiting]).any(|replies| {
             if replies.len() >= limits::CALLS_WAITING && self.changes.is_none() {
                 // During an outage, the reads that have timed out must not block stale reads.
@@ -162,12 +163,12 @@ impl Commits {
 
     /// Returns whether the draft's alarm is one whose handler has failed.
     pub(crate) fn is_retrying(&self) -> bool {
-        self.retry.is_some_and(|it| Some(it.alarm) == self.draft.alarm)
+        self.retry.is_some_and(|retry| Some(retry.alarm) == self.draft.alarm)
     }
 
     /// Returns when the alarm handler is due.
     pub(crate) fn handler_time(&self) -> Option<Time> {
-        self.retry.filter(|_| self.is_retrying()).map(|it| it.at).or(self.draft.alarm)
+        self.retry.filter(|_| self.is_retrying()).map(|retry| retry.at).or(self.draft.alarm)
     }
 
     /// Returns when the child must run next.
@@ -258,13 +259,15 @@ impl Commits {
             {
                 return Ok(Some(output));
             }
+
             self.begin_write();
-            let write = OptionFuture::from(self.write.as_mut().map(|it| &mut it.result));
+            let write = OptionFuture::from(self.write.as_mut().map(|write| &mut write.result));
             let result = tokio::select! {
                 biased;
                 Some(result) = write => result,
                 output = &mut work => return Ok(Some(output)),
             };
+
             let has_failed = result.is_err();
             self.end_write(result)?;
             if has_failed {
@@ -277,7 +280,7 @@ impl Commits {
     fn is_gathering(&self) -> bool {
         self.write.is_none()
             && self.changes.is_some()
-            && self.gathers_until.is_some_and(|it| Instant::now() < it)
+            && self.gathers_until.is_some_and(|deadline| Instant::now() < deadline)
     }
 
     /// Waits until the draft is stored or refused, and all replies are sent.
@@ -297,11 +300,13 @@ impl Commits {
         if self.changes.is_some() {
             return self.flush().await;
         }
+
         let wake = self.wake_time();
         let result = match wake {
             Some(time) => self.child.set_alarm_at(time.into()).await,
             None => self.child.cancel_alarm().await,
         };
+
         if result.is_ok() {
             self.wake = wake;
             self.is_wake_spent = false;
@@ -313,6 +318,7 @@ impl Commits {
         if self.write.is_some() {
             return;
         }
+
         if let Some(origin) = self.changes.take() {
             self.store_draft(origin);
         } else if !self.waiting.is_empty() {
@@ -328,11 +334,13 @@ impl Commits {
 
     fn store_draft(&mut self, origin: Origin) {
         self.meter.begin_write();
+
         let needed = self.wake_time();
         // An early wake is harmless, so a postponed alarm stays as it is.
         let is_early_enough = self.wake.is_some() == needed.is_some() && self.wake <= needed;
         let keeps_alarm = is_early_enough && !self.is_wake_spent;
         let wake = if keeps_alarm { self.wake } else { needed };
+
         let child = self.child.clone();
         self.draft.update_format();
         let stored = self.draft.clone();
@@ -342,6 +350,7 @@ impl Commits {
             Origin::Client if keeps_alarm => CommitKind::State,
             Origin::Client => CommitKind::WithAlarm(alarm),
         };
+
         let outbox = self.relay.status_for_checkpoint(&stored.outbox);
         let workload = stored.workload();
         // Each notice may wake the driver's thread, so the usual workload is reported only if it is a change.
@@ -365,6 +374,7 @@ impl Commits {
         result: Result<Option<CopyOnWrite<Contents>>, CheckpointError>,
     ) -> Exit {
         let Some(write) = self.write.take() else { return Ok(()) };
+
         match result {
             Ok(Some(contents)) => {
                 if let Some(waiters) = &mut self.waiters
@@ -372,6 +382,7 @@ impl Commits {
                 {
                     waiters.wake();
                 }
+
                 self.meter.end_write(contents.state_bytes());
                 self.stored = contents;
                 self.wake = write.wake;
@@ -381,10 +392,13 @@ impl Commits {
             Ok(None) => {}
             Err(error) => return self.fail(write, error),
         }
-        self.meter.count_responses(write.replies.iter().map(|(_, it, _, turn)| (it, *turn)));
+
+        let responses = write.replies.iter().map(|(_, response, _, turn)| (response, *turn));
+        self.meter.count_responses(responses);
         for (to, response, ..) in write.replies {
             to.send(response);
         }
+
         self.dispatch();
         Ok(())
     }
@@ -397,6 +411,7 @@ impl Commits {
         let is_refused = matches!(error, CheckpointError::Refused { .. });
         let may_have_applied = write.has_changes && error.may_have_applied();
         self.meter.discard_draft(cause, may_have_applied);
+
         let replies = write.replies.into_iter().chain(mem::take(&mut self.waiting));
         for (to, response, basis, turn) in replies {
             let response = match basis {
@@ -410,12 +425,15 @@ impl Commits {
             };
             self.meter.release(to, response, turn);
         }
+
         self.draft = self.stored.clone();
         self.changes = None;
         self.guards.clear();
         self.refusal = Some(failure);
         self.is_refusing |= write.has_changes;
         self.refused_writes += u32::from(write.has_changes);
+
+        // Only a definite refusal lets the run continue from the stored contents.
         if !is_refused {
             return Err(error.into());
         }

@@ -67,7 +67,8 @@ impl Meter {
         &mut self,
         responses: impl Iterator<Item = (&'a Response, Option<Timed>)>,
     ) {
-        let turns = responses.filter_map(|(it, turn)| Some((turn?.time, of_response(it)?)));
+        let turns =
+            responses.filter_map(|(response, turn)| Some((turn?.time, of_response(response)?)));
         self.run.record(Instant::now(), turns);
     }
 
@@ -81,7 +82,7 @@ impl Meter {
 
     /// Counts an attempt of an effect. It runs beside the handlers, so it occupies its entity for no time.
     pub(crate) fn count_effect(&mut self, handler: HandlerIndex, failure: Option<&Failure>) {
-        let outcome = failure.map_or(TurnOutcome::Ok, |it| of_cause(it.cause));
+        let outcome = failure.map_or(TurnOutcome::Ok, |failure| of_cause(failure.cause));
         self.run.record(Instant::now(), [(TurnTime { handler, took: Duration::ZERO }, outcome)]);
     }
 

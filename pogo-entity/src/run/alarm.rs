@@ -27,7 +27,9 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 impl Runner<'_> {
     /// Runs the alarm handler if it is due. The child's alarm may be earlier, or the clock may have been set back since.
     pub(super) async fn on_alarm(&mut self) -> Exit {
+        // The alarm handler must start from stored state.
         self.commits.flush().await?;
+
         // The gate can wait for a partition to heal, so check the time again afterwards.
         if let Some(alarm) = self.commits.draft.alarm.filter(|_| self.is_alarm_due())
             && gate::pass(self.child, self.settings).await.is_ok()
@@ -38,6 +40,7 @@ impl Runner<'_> {
             self.commits
                 .meter
                 .conclude(stopwatch.stop(), result.as_ref().map(|()| TurnOutcome::Ok));
+
             match result {
                 Ok(()) => {
                     self.commits.retry = None;
@@ -46,12 +49,14 @@ impl Runner<'_> {
                 Err(failure) => self.retry_alarm(alarm, &failure.reason),
             }
         }
+
         let now = self.now();
         // A rejected write may have expired the draft's replies without storing that.
         if self.commits.stored.is_purge_due(now) {
             self.expire_records(now);
             self.commits.mark_dirty(Origin::Entity);
         }
+
         self.commits.replace_alarm().await
     }
 
@@ -62,6 +67,8 @@ impl Runner<'_> {
     async fn take_alarm_turn(&mut self) -> Result<(), Failure> {
         let now = self.now();
         self.expire_records(now);
+
+        // The handler starts without an alarm, so the alarm repeats only if the handler sets it again.
         let instance = self.begin_turn(None);
         let previous = self.previous();
         let span = tracing::info_span!(target: LOG, "alarm", entity = %pogo_core::invisible::Escaped(self.child.id()));
@@ -70,9 +77,10 @@ impl Runner<'_> {
             instance
                 .alarm()
                 .await
-                .map_err(|it| Failure::temporary(Cause::Other, it.to_string()))?;
+                .map_err(|error| Failure::temporary(Cause::Other, error.to_string()))?;
             Next::of(instance, previous)
         };
+
         let limit = self.settings.alarm_timeout.unwrap_or(Duration::MAX);
         let next = contain(self.child, "alarm", limit, turn).instrument(span).await?;
         self.apply(next, Room::default())
@@ -83,6 +91,7 @@ impl Runner<'_> {
         // Waiting as long as the alarm is late doubles the delay, also across moves and crashes.
         let delay = backoff(now.since(alarm).max(FIRST_RETRY), (self.child.id().as_str(), now));
         self.commits.retry = Some(Retry { alarm, at: now.after(delay) });
+
         if self.kind.warnings().may_log_retry(now) {
             tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, retry_in = ?delay, "the alarm handler failed");
         }

@@ -89,16 +89,19 @@ impl Condition {
 
     fn extend_series(&mut self, handler: Option<&'static str>, cause: Cause) {
         let Some(explanation) = explain(cause) else { return };
+
         let now = Instant::now();
         let ends = now + QUIET;
-        self.series.retain(|it| it.ends > now);
-        let is_same = |it: &Series| it.handler == handler && it.cause == cause;
+        self.series.retain(|series| series.ends > now);
+
+        let is_same = |series: &Series| series.handler == handler && series.cause == cause;
         if !self.series.iter().any(is_same) {
             self.series.push(Series { handler, cause, failures: 0, ends, reason: None });
         }
-        let Some(series) = self.series.iter_mut().find(|it| is_same(it)) else { return };
+        let Some(series) = self.series.iter_mut().find(|series| is_same(series)) else { return };
         series.ends = ends;
         series.failures = series.failures.saturating_add(1);
+
         // The first such refusal already proves that the entity is out of keys.
         if series.failures >= REPEATED || cause == Cause::KeysFull {
             series.reason.get_or_insert_with(|| match handler {
@@ -112,8 +115,9 @@ impl Condition {
     fn update(&mut self, state_bytes: usize) {
         if !self.series.is_empty() {
             let now = Instant::now();
-            self.series.retain(|it| it.ends > now);
+            self.series.retain(|series| series.ends > now);
         }
+
         self.size = match self.size {
             _ if state_bytes > LARGE_STATE_BYTES => Size::Large,
             Size::Large => Size::Shrunk(Instant::now() + QUIET),
@@ -125,11 +129,12 @@ impl Condition {
     /// Returns when the next problem ends, unless it recurs.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
         let shrunk = if let Size::Shrunk(ends) = self.size { Some(ends) } else { None };
-        self.series.iter().filter(|it| it.reason.is_some()).map(|it| it.ends).chain(shrunk).min()
+        let problems = self.series.iter().filter(|series| series.reason.is_some());
+        problems.map(|series| series.ends).chain(shrunk).min()
     }
 
     fn repeated_failure(&self) -> Option<&str> {
-        self.series.iter().find_map(|it| it.reason.as_deref())
+        self.series.iter().find_map(|series| series.reason.as_deref())
     }
 }
 
@@ -173,17 +178,20 @@ impl Runner<'_> {
             self.condition.extend_series(None, Cause::StoreRefused);
         }
         self.condition.update(self.commits.draft.state_bytes());
+
         let timeout = self.idle_timeout();
         if timeout != self.condition.published_timeout {
             self.condition.published_timeout = timeout;
             self.child.stop_when_idle(timeout);
         }
+
         let problem = self.problem();
         if problem != self.condition.published_problem.as_deref() {
             match problem {
                 Some(reason) => self.child.set_unhealthy(reason),
                 None => self.child.set_healthy(),
             }
+
             // Failed alarms and deliveries are logged with each retry.
             if let Some(reason) = problem.filter(|_| self.retried_problem().is_none()) {
                 self.kind.warnings().unhealthy(self.child.id(), reason, self.now());
@@ -214,16 +222,18 @@ impl Runner<'_> {
             return Duration::MAX;
         }
 
-        let is_watched = self.commits.waiters.as_ref().is_some_and(|it| it.is_watched());
+        let is_watched = self.commits.waiters.as_ref().is_some_and(|waiters| waiters.is_watched());
         // No event announces a new row, so only a run can report the creation to a watch.
         let awaits_creation = is_watched && is_hosted(self.child);
         let timeout = if self.commits.draft.is_vacant(|| self.now()) && !awaits_creation {
             VACANT_TIMEOUT
         } else if is_watched {
+            // The entity must stay in memory until the watching member renews its request (R40).
             self.settings.idle_timeout.max(RENEWAL * 2)
         } else {
             self.settings.idle_timeout
         };
+
         if self.senders.is_some() { timeout.max(RECEIVER_TIMEOUT) } else { timeout }
     }
 }

@@ -22,6 +22,7 @@ pub(super) async fn contain<T>(
             Err(_) => pending().await,
         }
     };
+
     tokio::select! {
         biased;
         result = AssertUnwindSafe(turn).catch_unwind() => {

@@ -58,8 +58,8 @@ impl<'a> Events<'a> {
 
     /// Sets or cancels the time of the next [`Event::Recheck`].
     pub(super) fn recheck_at(&mut self, time: Option<Instant>) {
-        if time != self.recheck.as_ref().map(|it| it.deadline()) {
-            self.recheck = time.map(|it| Box::pin(sleep_until(it)));
+        if time != self.recheck.as_ref().map(|timer| timer.deadline()) {
+            self.recheck = time.map(|deadline| Box::pin(sleep_until(deadline)));
         }
     }
 
@@ -68,6 +68,7 @@ impl<'a> Events<'a> {
     /// This method is cancel safe.
     pub(super) async fn next(&mut self, reports: Option<Arc<Reports>>) -> Event {
         let order = self.order();
+
         let mut alarm = pin!(self.child.alarm().map(|_| Event::Alarm));
         // This future is boxed, because most entities send nothing.
         let mut report = reports
@@ -76,6 +77,7 @@ impl<'a> Events<'a> {
             pin!(self.child.next_request::<AnyEntity>().map(|next| {
                 next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
             }));
+
         let first_ready = poll_fn(|cx| {
             for source in order {
                 let polled = match source {
@@ -89,10 +91,13 @@ impl<'a> Events<'a> {
                     return Poll::Ready((source, event));
                 }
             }
-            let recheck = self.recheck.as_mut().map_or(Poll::Pending, |it| it.as_mut().poll(cx));
+
+            let recheck =
+                self.recheck.as_mut().map_or(Poll::Pending, |timer| timer.as_mut().poll(cx));
             recheck.map(|()| (Source::Mailbox, Event::Recheck))
         });
         let (source, event) = first_ready.await;
+
         self.last = source;
         self.began = (!matches!(source, Source::Mailbox)).then(Instant::now);
         event
@@ -101,11 +106,13 @@ impl<'a> Events<'a> {
     /// Ends the last event, and returns the sources by their priority for the next one.
     fn order(&mut self) -> [Source; 3] {
         use Source::{Alarm, Mailbox, Reports};
+
         if let Some(began) = self.began.take() {
             let end = Instant::now() + began.elapsed().min(LONGEST_SHARE);
             self.share_ends = self.share_ends.max(Some(end));
         }
-        self.share_ends.take_if(|it| *it <= Instant::now());
+        self.share_ends.take_if(|end| *end <= Instant::now());
+
         match self.last {
             Mailbox if self.share_ends.is_none() => [Alarm, Reports, Mailbox],
             Alarm => [Reports, Mailbox, Alarm],

@@ -73,6 +73,7 @@ impl Runner<'_> {
             self.on_retry(*place, to);
             return Ok(());
         }
+
         if let Err(refusal) = self.gate_confirmation(relayed).await? {
             to.send(Response::NotApplied(refusal));
             return Ok(());
@@ -91,22 +92,26 @@ impl Runner<'_> {
         };
         let senders = self.senders.get_or_insert_with(create);
         senders.harmless.extend(inherited);
+
         let generations = &mut senders.generations;
         let Relayed::Batch(batch) = relayed else {
             // This needs no gate, because no other instance accepts this generation.
             to.send(Response::Receipt(Box::new(Receipt::new(generations.current()))));
             return Ok(());
         };
+
         let admission = self.commits.draft.inbox.admit(&batch.header, generations);
         let mut receipt = Box::new(Receipt::new(generations.current()));
         if admission.is_current {
             senders.note_batch(batch);
         }
+
         let now = self.now();
         self.expire_records(now);
         if admission.has_forgotten {
             self.commits.mark_dirty(Origin::Entity);
         }
+
         if admission.is_current {
             self.receive(batch, &mut receipt).await?;
         } else if !batch.messages.is_empty() {
@@ -115,6 +120,7 @@ impl Runner<'_> {
                 "the attempt was outdated when it arrived",
             ));
         }
+
         self.commits.reply(to, Response::Receipt(receipt), Basis::Draft, None);
         Ok(())
     }
@@ -127,15 +133,13 @@ impl Runner<'_> {
     ) -> Result<Result<(), Failure>, ChildError> {
         let is_ungated =
             self.settings.consistency == Consistency::Available && is_hosted(self.child);
-        if !is_ungated
-            || is_mutated("confirmation is ungated")
-            || !matches!(relayed, Relayed::Batch(it) if it.messages.is_empty())
-        {
+        let is_confirmation = matches!(relayed, Relayed::Batch(batch) if batch.messages.is_empty());
+        if !is_ungated || is_mutated("confirmation is ungated") || !is_confirmation {
             return Ok(Ok(()));
         }
 
         let confirmed = self.commits.during(pin!(internal::confirm(self.child))).await?;
-        Ok(confirmed.map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string())))
+        Ok(confirmed.map_err(|error| Failure::temporary(Cause::Unavailable, error.to_string())))
     }
 
     /// Marks the harmless channels in the draft, because this run has taken its last turn.
@@ -144,7 +148,7 @@ impl Runner<'_> {
         let draft = &mut *self.commits.draft;
         let room = space::TOTAL_BYTES.saturating_sub(draft.state_bytes() + draft.record_bytes());
 
-        let marked = senders.harmless.iter().filter(|it| draft.inbox.mark_harmless(**it));
+        let marked = senders.harmless.iter().filter(|channel| draft.inbox.mark_harmless(**channel));
         if marked.take(room / MARKER_BYTES).count() > 0 {
             self.commits.mark_dirty(Origin::Entity);
         }
@@ -172,21 +176,26 @@ impl Runner<'_> {
     async fn receive(&mut self, batch: &Batch, receipt: &mut Receipt) -> Result<(), ChildError> {
         let Batch { header, messages, .. } = batch;
         let began = Instant::now();
+
+        // A repeated attempt begins with the messages that already have a result. They must not run again.
         let known = self.commits.draft.inbox.results(header).len();
         for (index, message) in messages.iter().enumerate().skip(known) {
             let limit = self.result_limit();
             if limit == space::RESULT_BYTES {
                 self.condition.note_inbox_has_room();
             }
+
             // A sender that has used its share of the inbox must confirm its results first.
             if index > 0 && (began.elapsed() > BATCH_TIME || self.result_bytes(header) > limit) {
                 break;
             }
+
             let mut outcome = self.receive_one(batch, index, message).await?;
             if self.is_suspect(header, message) {
                 // A stored start marker would blame this message for a crash in the next turn.
                 outcome = outcome.and(self.store_draft().await?);
             }
+
             if let Err(failure) = outcome {
                 if failure.cause == Cause::Busy {
                     self.condition.note_inbox_is_full();
@@ -195,6 +204,7 @@ impl Runner<'_> {
                 break;
             }
         }
+
         let results = self.commits.draft.inbox.results(header);
         receipt.results = results.iter().take(messages.len()).cloned().collect();
         Ok(())
@@ -219,7 +229,9 @@ impl Runner<'_> {
         } else {
             self.take_message_turn(message).await?
         };
-        Ok(self.conclude(attempt, batch.is_last_attempt && index == 0).map(|result| {
+
+        let is_last = batch.is_last_attempt && index == 0;
+        Ok(self.conclude(attempt, is_last).map(|result| {
             self.commits.draft.inbox.record(&batch.header, result);
             self.record_sender(batch);
             self.commits.mark_dirty(Origin::Client);
@@ -228,8 +240,8 @@ impl Runner<'_> {
 
     /// Returns whether the message may have crashed a member. Its sender cannot tell that from a timeout or its own move.
     fn is_suspect(&self, header: &Header, message: &Message) -> bool {
-        message.is_suspect
-            && !self.senders.as_ref().is_some_and(|it| it.harmless.contains(&header.channel))
+        let is_harmless = |senders: &Senders| senders.harmless.contains(&header.channel);
+        message.is_suspect && !self.senders.as_deref().is_some_and(is_harmless)
     }
 
     /// Returns whether a process has begun to handle the first new message, and is gone.
@@ -258,6 +270,7 @@ impl Runner<'_> {
         if let Err(failure) = self.commits.draft.reserve(ROW_BYTES + MARKER_BYTES) {
             return Ok(Err(failure));
         }
+
         self.commits
             .draft
             .inbox
@@ -267,6 +280,7 @@ impl Runner<'_> {
         if let Err(failure) = self.store_draft().await? {
             return Ok(Err(failure));
         }
+
         // The draft is not dirty, so the stored marker stays until the turn has ended.
         self.commits.draft.inbox.set_started_by(&batch.header, None);
         let attempt = self.take_message_turn(message).await?;
@@ -276,9 +290,11 @@ impl Runner<'_> {
 
     /// Waits until the draft is stored. Returns the refusal if it has been reset instead.
     async fn store_draft(&mut self) -> Result<Result<(), Failure>, ChildError> {
+        // An earlier refusal must not count for this write. Its reset has also outdated the decoded state.
         if self.commits.refusal.take().is_some() {
             self.decoded = None;
         }
+
         self.commits.flush().await?;
         Ok(self.commits.refusal.clone().map_or(Ok(()), Err))
     }
@@ -306,7 +322,7 @@ impl Runner<'_> {
     }
 
     fn result_bytes(&self, header: &Header) -> usize {
-        self.commits.draft.inbox.results(header).iter().map(|it| it.get().len()).sum()
+        self.commits.draft.inbox.results(header).iter().map(|result| result.get().len()).sum()
     }
 
     /// Runs the handler of a message, applies its changes and counts the attempt.
@@ -318,13 +334,15 @@ impl Runner<'_> {
         let stopwatch = Stopwatch::start(index);
         let sender = Caller::of_item(message.trace.as_ref());
         let turn = self.take_turn(&message.name, &message.args, &sender, CALL_TIMEOUT).await?;
+
         let is_rejected = matches!(turn, Turn::Unchanged(Response::Rejected(_)));
         let outcome = if is_rejected { TurnOutcome::Rejected } else { TurnOutcome::Ok };
         let attempt = self.apply_message(message, turn);
-        if attempt.as_ref().is_err_and(|it| it.cause == Cause::Busy) {
+        if attempt.as_ref().is_err_and(|failure| failure.cause == Cause::Busy) {
             // Waiting for room in the inbox is backpressure, and not a failure of the handler.
             return Ok(attempt);
         }
+
         self.commits.meter.conclude(stopwatch.stop(), attempt.as_ref().map(|_| outcome));
         if let Err(failure) = &attempt {
             self.condition.note_failure(handler, failure.cause);
@@ -342,10 +360,13 @@ impl Runner<'_> {
                         removed: 0,
                         outbox_reserve: space::OUTBOX_RESERVE_BYTES,
                     };
-                    let sends = next.has_outgoing();
+
+                    let has_outgoing = next.has_outgoing();
                     // Two full entities that waited for each other's outbox would deadlock.
-                    self.apply(next, room)
-                        .map_err(|it| Failure { is_retryable: it.is_retryable && !sends, ..it })?;
+                    self.apply(next, room).map_err(|failure| Failure {
+                        is_retryable: failure.is_retryable && !has_outgoing,
+                        ..failure
+                    })?;
                     Ok(result)
                 })
             }
@@ -380,6 +401,7 @@ impl Runner<'_> {
 
     fn encode(&self, result: &Delivery<&RawValue, &RawValue>) -> Result<Raw, Failure> {
         let json = to_raw_value(result).map_err(Failure::invalid_value)?;
+
         let len = json.get().len();
         if len > space::RESULT_BYTES {
             return Err(Failure::too_large("the result of the message", len, space::RESULT_BYTES));
@@ -387,6 +409,7 @@ impl Runner<'_> {
         if len > space::SMALL_RESULT_BYTES && len > self.result_limit() {
             return Err(inbox_full());
         }
+
         Ok(json.into())
     }
 }

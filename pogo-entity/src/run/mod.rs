@@ -73,6 +73,7 @@ struct Ids {
 impl Ids {
     fn issue(&mut self, child: &EntityChild) -> UniqueId {
         self.issued += 1;
+
         let mut hasher = Xxh3Default::new();
         // The boot id is random, and the id of a run is unique within its process.
         let boot = child.supervisor().ok().and_then(|member| internal::boot(&member));
@@ -103,6 +104,7 @@ async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit
 
     child.ready();
     runner.commits.dispatch_if_stored();
+
     CURRENT.scope(child.id().clone(), runner.serve()).await?;
     Box::pin(runner.finish()).await
 }
@@ -120,25 +122,29 @@ impl<'a> Runner<'a> {
                 "an entity cannot be start-first or temporary, because it would lose writes".into(),
             );
         }
+
         let wake = if stored.is_some() {
             sharding::first_alarm(child).await?.map(Time::from)
         } else {
             None
         };
-        let mut stored = stored.map_or_else(|| Stored::new(Contents::EMPTY), |it| *it);
+        let mut stored = stored.map_or_else(|| Stored::new(Contents::EMPTY), |boxed| *boxed);
         if stored.is_bare {
             // A handover would be deleted as soon as this run is ready.
             stored.contents.alarm = wake;
             child.checkpoint(&stored.contents).await?;
         }
+
         if is_mutated("restart drops the keys") {
             stored.contents.keys = Contents::EMPTY.keys;
         }
         stored.contents.tickets.open(child.now().into());
+
         let settings = kind.settings();
         for field in &stored.unknown_fields {
             kind.warnings().unknown_field(settings.kind, child.id(), field);
         }
+
         let relay = Relay::new(Arc::clone(kind), child.clone());
         let labels = kind.table().labels().into_iter();
         let meter = Meter::new(internal::meter_entity(
@@ -147,6 +153,7 @@ impl<'a> Runner<'a> {
             labels,
             child.id().clone(),
         ));
+
         Ok(Self {
             kind,
             settings,
@@ -171,6 +178,7 @@ impl<'a> Runner<'a> {
         let configure = self.settings.configure;
         // The function may parse a name that it does not expect.
         let Ok(wanted) = catch_unwind(|| configure(plain)) else { return };
+
         if wanted.labels != actual.labels || wanted.placement != actual.placement {
             self.kind.warnings().outdated_spec(self.settings.kind, &actual.id);
         }
@@ -246,6 +254,7 @@ impl<'a> Runner<'a> {
         } else if reason == StopReason::Idle && self.commits.stored.is_vacant(|| self.now()) {
             self.child.finished();
         }
+
         Ok(())
     }
 
@@ -267,7 +276,7 @@ impl<'a> Runner<'a> {
 
     fn on_wait(&mut self, wait: Wait, to: ReplyTo<Response>) {
         sharding::report_watch(self.child);
-        let new = || Box::new(Waiters::new(self.ids.issue(self.child)));
-        self.commits.waiters.get_or_insert_with(new).add(wait, to);
+        let create = || Box::new(Waiters::new(self.ids.issue(self.child)));
+        self.commits.waiters.get_or_insert_with(create).add(wait, to);
     }
 }

@@ -16,7 +16,8 @@ impl Runner<'_> {
     pub(super) fn on_drop(&mut self, place: Place, to: ReplyTo<Response>) {
         let now = self.now();
         self.expire_records(now);
-        let generations = self.senders.as_mut().map(|it| &mut it.generations);
+
+        let generations = self.senders.as_mut().map(|senders| &mut senders.generations);
         let result = self.commits.draft.drop_item(place, generations);
         self.reply_to_operator(result, to);
     }
@@ -36,6 +37,7 @@ impl Runner<'_> {
             Ok(false) => Response::Missing,
             Err(failure) => Response::NotApplied(failure),
         };
+
         self.commits.reply(to, response, Basis::Draft, None);
     }
 }

@@ -33,8 +33,9 @@ impl Runner<'_> {
         let time_left = to.time_left();
         let (index, handler) = self.kind.table().find(request.name());
         let stopwatch = Stopwatch::start(index);
+
         // A key or ticket is looked up even if this member lacks its handler.
-        let reader = handler.filter(|it| !it.is_write);
+        let reader = handler.filter(|handler| !handler.is_write);
         let (response, basis) = match reader {
             // A read of a draft that is refused would fail together with each write that precedes it.
             Some(handler) if request.stale || self.commits.is_refusing => {
@@ -44,10 +45,13 @@ impl Runner<'_> {
             Some(_) => (self.respond(request, time_left, 0).await?, Basis::Draft),
             None => self.write(request, time_left).await?,
         };
+
         let turn = Some(stopwatch.stop());
         if let Response::NotApplied(failure) | Response::Cancelled(failure) = &response {
             self.condition.note_failure(handler, failure.cause);
         }
+
+        // A stale read skips the gate, because its caller accepts an outdated value (R38).
         if (reader.is_some() && request.stale) || is_mutated("reply precedes its commit") {
             self.commits.meter.release(to, response, turn);
         } else {
@@ -64,6 +68,7 @@ impl Runner<'_> {
         time_left: Duration,
     ) -> Result<Response, ChildError> {
         let Some(json) = self.commits.stored.state.clone() else { return Ok(Response::Missing) };
+
         let Self { kind, child, .. } = *self;
         let alarm = self.commits.stored.alarm;
         let span = request.trace.span(child.id(), handler.name);
@@ -72,6 +77,7 @@ impl Runner<'_> {
             instance.changes().alarm = alarm;
             handler.run(&mut *instance, &request.args).await
         };
+
         let turn = contain(child, handler.name, self.time_limit(time_left), turn);
         let result = self.commits.during(pin!(span.around(turn))).await?;
         Ok(result.unwrap_or_else(Response::NotApplied))
@@ -105,6 +111,7 @@ impl Runner<'_> {
     ) -> Result<(Response, Basis), ChildError> {
         let now = self.now();
         self.expire_records(now);
+
         let response = if let Some(key) = &request.key {
             let key = Key::new(key, request.name(), &request.args);
             let mut keys = spellings(key, request);
@@ -117,6 +124,7 @@ impl Runner<'_> {
         } else {
             self.respond(request, time_left, 0).await?
         };
+
         Ok((response, Basis::Draft))
     }
 
@@ -126,10 +134,11 @@ impl Runner<'_> {
         if self.commits.draft.keys.renew(key, now.after(self.settings.key_lifetime)) {
             self.commits.mark_dirty(Origin::Entity);
         }
+
         // A key that is stored does not depend on the draft, which may still be refused. The draft may have replaced an
         // extended one.
         let stored = self.commits.stored.keys.repeat(key, now);
-        Some(stored.map_or((drafted, Basis::Draft), |it| (it, Basis::Stored)))
+        Some(stored.map_or((drafted, Basis::Draft), |response| (response, Basis::Stored)))
     }
 
     async fn write_with_key(
@@ -139,16 +148,19 @@ impl Runner<'_> {
         key: Key,
         now: Time,
     ) -> Result<Response, ChildError> {
+        // A delayed attempt must not be applied after a later one with its key was rejected.
         let draft = &self.commits.draft;
         let challenge = |spelling| draft.rejections.challenge(spelling, request.nonce?, now);
         if let Some(nonce) = spellings(key, request).find_map(challenge) {
             return Ok(Response::Resend(nonce));
         }
+
         while self.commits.draft.keys.len() >= self.settings.max_keys {
             if !self.commits.draft.keys.forget_extended() {
                 return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
             }
         }
+
         let result =
             match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
                 Turn::Changed { reply, next } => {
@@ -165,8 +177,9 @@ impl Runner<'_> {
     fn apply_with_key(&mut self, next: Next, key: Key, reply: &Raw) -> Result<(), Failure> {
         let limit = space::key_bytes(next.state_bytes());
         // Waiting would not help a reply that exceeds the limit by itself.
-        let reply = Some(reply).filter(|it| keys::ENTRY_BYTES + it.get().len() <= limit);
-        let added = keys::ENTRY_BYTES + reply.map_or(0, |it| it.get().len());
+        let reply = Some(reply).filter(|json| keys::ENTRY_BYTES + json.get().len() <= limit);
+        let added = keys::ENTRY_BYTES + reply.map_or(0, |json| json.get().len());
+
         self.commits.draft.keys.shrink_to(limit.saturating_sub(added));
         if self.commits.draft.keys.bytes() + added > limit {
             return Err(self.keys_full("make the state and the replies smaller"));
@@ -180,6 +193,7 @@ impl Runner<'_> {
 
     fn record_rejection(&mut self, key: Key) -> Result<(), Failure> {
         self.commits.draft.reserve(keys::ENTRY_BYTES)?;
+
         let expiry = self.now().after(self.settings.key_lifetime);
         self.commits.draft.rejections.insert(key, expiry);
         self.commits.mark_dirty(Origin::Entity);
@@ -208,6 +222,7 @@ impl Runner<'_> {
                 "a crash or a broken connection interrupted it, and it has been cancelled",
             )
         };
+
         let response =
             match self.commits.draft.tickets.judge(ticket, self.settings.is_repeatable, now) {
                 Verdict::Known(Outcome::Ok(reply)) => return Ok(Response::Ok(Raw::clone(reply))),
@@ -219,6 +234,7 @@ impl Runner<'_> {
                 Verdict::Cancel => Response::NotApplied(interrupted()),
                 Verdict::Run => self.respond(request, time_left, TICKET_BYTES).await?,
             };
+
         if let Response::Ok(reply) = &response {
             let outcome = if self.may_store(reply) {
                 Outcome::Ok(Raw::clone(reply))
@@ -235,6 +251,7 @@ impl Runner<'_> {
     fn may_store(&self, reply: &Raw) -> bool {
         let draft = &self.commits.draft;
         let len = reply.get().len();
+
         len <= space::SMALL_REPLY_BYTES
             || (len <= space::TICKET_REPLY_BYTES
                 && draft.ticket_bytes() + len <= space::TICKETS_BYTES
@@ -246,8 +263,10 @@ impl Runner<'_> {
         if let Err(failure) = self.commits.draft.reserve(TICKET_BYTES) {
             return Response::NotApplied(failure);
         }
+
         self.commits.draft.tickets.record(ticket, Outcome::Cancelled);
         self.commits.mark_dirty(Origin::Entity);
+
         if let Response::NotApplied(failure) = response {
             Response::Cancelled(failure)
         } else {

@@ -34,25 +34,30 @@ impl Runner<'_> {
         if let Some(effect) = report.effect {
             self.commits.meter.count_effect(effect, report.failure.as_ref());
         }
+
         let Some(route) = self.commits.draft.outbox.route(report.channel) else {
             self.commits.relay.discard(&report);
             self.commits.dispatch_if_stored();
             return Ok(());
         };
+
         let to = route.to.clone();
         if report.failure.is_none() && route.channel.is_finished(report.position) {
             self.commits.draft.outbox.remove(report.channel);
             self.commits.mark_dirty(Origin::Entity);
         } else if let Err(failure) = self.settle(&report, &to).await? {
+            // The relay ignores the failure of a report that has results.
             report.results.clear();
             report.failure = Some(failure);
         }
+
         if let Some(reason) = self.commits.relay.finish(&report, &to)
             && !to.is_parked_message()
             && self.kind.warnings().may_log_retry(now)
         {
             tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, "a delivery failed and will be retried");
         }
+
         self.commits.hold_until_stored(report.guard);
         self.commits.dispatch_if_stored();
         Ok(())
@@ -67,14 +72,17 @@ impl Runner<'_> {
         let began = Instant::now();
         for (position, result) in (report.position..).zip(&report.results) {
             let route = self.commits.draft.outbox.route(report.channel);
-            let Some(item) = route.and_then(|it| it.channel.awaiting(position)).cloned() else {
+            let Some(item) = route.and_then(|route| route.channel.awaiting(position)).cloned()
+            else {
                 break;
             };
+
             if let Some(then) = &item.then {
                 let stopwatch = Stopwatch::start(self.kind.table().find(&then.name).0);
                 let applied = self.take_result_turn(&item, then, result).await?;
                 let outcome = applied.as_ref().map(|()| TurnOutcome::Ok);
                 self.commits.meter.conclude(stopwatch.stop(), outcome);
+
                 if let Err(Failure { cause, reason, .. }) = applied {
                     // A refused write has reset the draft, which is not the fault of this handler.
                     let is_reset = matches!(cause, Cause::StoreRefused | Cause::Unavailable);
@@ -87,12 +95,14 @@ impl Runner<'_> {
             } else if let Err(failure) = self.park_if_failed(&item, to, result) {
                 return Ok(Err(failure));
             }
+
             self.commits.draft.outbox.settle(report.channel);
             self.commits.mark_dirty(Origin::Entity);
             if began.elapsed() > BATCH_TIME {
                 break;
             }
         }
+
         Ok(Ok(()))
     }
 
@@ -100,7 +110,8 @@ impl Runner<'_> {
     fn park(&mut self, item: &Item, place: Target, parked: Item) -> bool {
         let draft = &mut *self.commits.draft;
         let added = draft.outbox.check_parking(&parked, item.bytes());
-        let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
+        let fits = added.is_some_and(|bytes| draft.reserve(bytes).is_ok());
+
         if fits {
             draft.outbox.push(place, parked, || self.ids.issue(self.child));
         }
@@ -118,6 +129,7 @@ impl Runner<'_> {
             Ok(handler) => then.arguments(result, handler.parameters())?,
             Err(failure) => return Ok(Err(failure)),
         };
+
         // A result must not wait for the outbox, which only results can shrink.
         let room = Room { added: 0, removed: item.bytes(), outbox_reserve: usize::MAX };
         let sender = Caller::of_item(item.trace.as_ref());
@@ -136,6 +148,7 @@ impl Runner<'_> {
     ) -> Result<(), Failure> {
         let result = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get());
         let (Ok(Err(error)), Target::Entity { .. }) = (result, to) else { return Ok(()) };
+
         let error: String = error.get().chars().take(ERROR_CHARS).collect();
         let outcome = if item.is_cancelled { "was cancelled" } else { "is parked" };
         let reason = format!("{:?} to {to} {outcome}: {error}", item.name);
@@ -149,6 +162,7 @@ impl Runner<'_> {
                 return Err(Failure::temporary(Cause::OutboxFull, reason));
             }
         }
+
         internal::report_dead_letter(self.child, reason);
         Ok(())
     }

@@ -52,6 +52,7 @@ impl Next {
         {
             json = fields.carry(&unknown, notes.as_ref(), &json)?;
         }
+
         Ok(Self { state: Some((json, instance)), fields: Some(fields), changes })
     }
 
@@ -101,9 +102,12 @@ impl<'a> Runner<'a> {
         alarm: Option<Time>,
     ) -> impl FnOnce() -> Result<Box<dyn Instance>, Failure> + use<'a> {
         let Self { kind, child, .. } = *self;
+
+        // After a reset, the decoded state still has the changes that were discarded.
         let was_reset = self.commits.refusal.take().is_some();
         let decoded = self.decoded.take().filter(|_| !was_reset);
         let json = self.commits.draft.state.clone();
+
         move || {
             let mut instance = decoded.map_or_else(|| load(kind, child, json.as_deref()), Ok)?;
             *instance.changes() = Changes { alarm, ..Changes::default() };
@@ -131,15 +135,19 @@ impl<'a> Runner<'a> {
             Ok(handler) => handler,
             Err(failure) => return Ok(failed(failure)),
         };
+
         let limit = self.time_limit(time_left);
         let instance = self.begin_turn(self.commits.draft.alarm);
         let previous = self.previous();
         let Self { child, decoded, commits, .. } = self;
         let span = caller.span(child.id(), handler.name);
+
         let turn = async move {
             let mut instance = instance()?;
             let response =
                 handler.run(&mut *instance, args).await.unwrap_or_else(Response::NotApplied);
+
+            // A failed write may have changed its instance, so the next turn must not reuse that.
             if !handler.is_write {
                 *decoded = Some(instance);
             } else if let Response::Ok(reply) = response {
@@ -147,6 +155,7 @@ impl<'a> Runner<'a> {
             }
             Ok(Turn::Unchanged(response))
         };
+
         let result = commits.during(pin!(span.around(contain(child, name, limit, turn)))).await?;
         Ok(self.commits.refusal.clone().map_or(result, Err).unwrap_or_else(failed))
     }
@@ -160,12 +169,14 @@ impl<'a> Runner<'a> {
         let (json, instance) = next.state.unzip();
         let purge_until = json.is_none().then(|| self.now().after(self.settings.key_lifetime));
 
+        // Everything that can fail comes first, so that a turn is never applied in part.
         let draft = &mut *self.commits.draft;
         let mut items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
         draft.outbox.group_effects(&mut items);
         let item_bytes = draft.outbox.check_room(&items, room.outbox_reserve)?;
         draft.make_room(state_bytes.saturating_sub(room.removed), room.added + item_bytes)?;
         draft.drop_excess_traces(&mut items, state_bytes, room.added + item_bytes);
+
         for (to, item) in items {
             draft.outbox.push(to, item, || self.ids.issue(self.child));
         }
@@ -191,8 +202,9 @@ pub(super) fn load(
     child: &EntityChild,
     json: Option<&RawValue>,
 ) -> Result<Box<dyn Instance>, Failure> {
-    let supervisor =
-        child.supervisor().map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string()))?;
+    let supervisor = child
+        .supervisor()
+        .map_err(|error| Failure::temporary(Cause::Unavailable, error.to_string()))?;
     let scope = Scope { host: Host::Child(child.clone()), supervisor, changes: Changes::default() };
     Arc::clone(kind).load(json, scope)
 }
