@@ -97,7 +97,7 @@ pub(crate) struct ResultHandler {
 
 impl ResultHandler {
     fn bytes(&self) -> usize {
-        self.name.len() + self.context.as_ref().map_or(0, |it| it.get().len())
+        self.name.len() + self.context.as_ref().map_or(0, |json| json.get().len())
     }
 
     /// Returns the arguments for a handler with these `parameters`.
@@ -152,6 +152,7 @@ impl Outbox {
         self.0.iter().filter(move |route| {
             let Some(effect) = route.effect() else { return true };
             effects += 1;
+
             let is_next = match oldest_groups.entry(&*effect.name) {
                 Entry::Vacant(entry) => {
                     entry.insert(effect.group);
@@ -159,6 +160,7 @@ impl Outbox {
                 }
                 Entry::Occupied(oldest) => effect.group.is_some() && effect.group == *oldest.get(),
             };
+
             effects <= concurrency && (is_next || unordered.contains(&&*effect.name))
         })
     }
@@ -170,23 +172,25 @@ impl Outbox {
             by_function.entry(effect.name.clone()).or_default().push(effect);
         }
 
-        for effects in by_function.into_values().filter(|it| it.len() > 1) {
+        for effects in by_function.into_values().filter(|effects| effects.len() > 1) {
             let latest = self.0.iter().rev().find_map(|route| route.effect()?.group);
             for effect in effects {
-                effect.group = Some(latest.map_or(0, |it| it.wrapping_add(1)));
+                effect.group = Some(latest.map_or(0, |group| group.wrapping_add(1)));
             }
         }
     }
 
     pub(crate) fn route(&self, id: UniqueId) -> Option<&Route> {
-        self.0.iter().find(|it| it.channel.id() == id)
+        self.0.iter().find(|route| route.channel.id() == id)
     }
 
     pub(crate) fn push(&mut self, to: Target, item: Item, new_id: impl FnOnce() -> UniqueId) {
-        if let Some(route) = self.0.iter_mut().find(|it| !to.is_effect() && it.to.key() == to.key())
-        {
+        // The messages to one receiver share a channel, which keeps them in order. Each effect has its own.
+        let is_shared = |route: &Route| !to.is_effect() && route.to.key() == to.key();
+        if let Some(route) = self.0.iter_mut().find(|route| is_shared(route)) {
             return route.channel.push(item);
         }
+
         let mut channel = Channel::new(new_id());
         channel.push(item);
         self.0.push(Route { to, channel });
@@ -194,20 +198,20 @@ impl Outbox {
 
     /// Removes the oldest item of a channel. An effect needs no confirmation, so its channel ends with it.
     pub(crate) fn settle(&mut self, id: UniqueId) {
-        match self.0.iter_mut().find(|it| it.channel.id() == id) {
+        match self.0.iter_mut().find(|route| route.channel.id() == id) {
             Some(route) if !route.to.is_effect() => route.channel.settle(),
             _ => self.remove(id),
         }
     }
 
     pub(crate) fn remove(&mut self, id: UniqueId) {
-        self.0.retain(|it| it.channel.id() != id);
+        self.0.retain(|route| route.channel.id() != id);
     }
 
     /// Marks a message. Only its receiver decides whether the cancellation is in time.
     pub(crate) fn cancel(&mut self, id: UniqueId, position: u64) {
-        let route = self.0.iter_mut().find(|it| it.channel.id() == id);
-        if let Some(item) = route.and_then(|it| it.channel.item_mut(position)) {
+        let route = self.0.iter_mut().find(|route| route.channel.id() == id);
+        if let Some(item) = route.and_then(|route| route.channel.item_mut(position)) {
             item.is_cancelled = true;
         }
     }
@@ -244,6 +248,8 @@ impl Outbox {
         if items.is_empty() {
             return Ok(0);
         }
+
+        // An addition that exceeds the limit by itself fails permanently, because no delivery can make room for it.
         let check = |what: fmt::Arguments<'_>, stored: usize, added: usize, limit: usize| {
             let limit = limit.saturating_add(reserve);
             if added > limit {
@@ -257,18 +263,22 @@ impl Outbox {
                 Ok(added)
             }
         };
+
         let mut additions = BTreeMap::new();
         for (to, item) in items {
             let (_, added) = additions.entry(to.key()).or_insert((to, 0));
             let may_open_channel = *added == 0 || to.is_effect();
             *added += item.bytes() + if may_open_channel { to.route_bytes() } else { 0 };
         }
+
         let mut total = 0;
         for (key, (to, added)) in additions {
-            let stored = self.0.iter().filter(|it| it.to.key() == key).map(Route::bytes).sum();
+            let routes = self.0.iter().filter(|route| route.to.key() == key);
+            let stored = routes.map(Route::bytes).sum();
             total +=
                 check(format_args!("the outbox for {to}"), stored, added, space::TARGET_BYTES)?;
         }
+
         check(format_args!("the outbox"), self.bytes(), total, space::OUTBOX_BYTES)
     }
 }
@@ -285,7 +295,7 @@ impl Route {
     }
 
     pub(crate) fn cancellations(&self) -> usize {
-        self.channel.items().iter().filter(|it| it.is_cancelled).count()
+        self.channel.items().iter().filter(|item| item.is_cancelled).count()
     }
 
     fn bytes(&self) -> usize {

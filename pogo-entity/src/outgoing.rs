@@ -84,6 +84,7 @@ impl<E: Entity> Context<E> {
             let item = Item { since: Some(self.now().into()), ..Item::new(name.into(), args) };
             Ok((Target::Effect(name.into()), item))
         });
+
         self.add(item)
     }
 
@@ -116,6 +117,7 @@ impl<E: Entity, T> Outgoing<'_, E, T> {
                 round_trip(&value, "the result handler's value", space::TARGET_BYTES)?;
             Ok(ResultHandler { name: name.into(), context: H::TAKES_VALUE.then_some(context) })
         });
+
         self.cx.scope.changes.set_result_handler(handler);
     }
 }

@@ -118,9 +118,10 @@ impl Contents {
         place: Place,
         generations: Option<&mut Generations>,
     ) -> Result<bool, Failure> {
-        if !self.items().any(|it| it.0 == place) {
+        if !self.items().any(|(stored, _)| stored == place) {
             return Ok(false);
         }
+
         match place {
             Place::Message(channel, position) => {
                 self.reserve(MARK_BYTES)?;
@@ -164,6 +165,7 @@ fn items_of_route(route: &Route) -> impl Iterator<Item = (Place, Item)> {
             Target::Effect(_) if to.is_parked() => (ItemKind::ParkedResult, own_channel, None),
             Target::Effect(_) => (ItemKind::Effect, own_channel, None),
         };
+
         let mut item = Item {
             id: place.to_string(),
             kind,
@@ -171,8 +173,8 @@ fn items_of_route(route: &Route) -> impl Iterator<Item = (Place, Item)> {
             receiver,
             sender: None,
             value: Raw::clone(&stored.args),
-            result_handler: stored.then.as_ref().map(|it| it.name.to_string()),
-            result_handler_value: stored.then.as_ref().and_then(|it| it.context.clone()),
+            result_handler: stored.then.as_ref().map(|handler| handler.name.to_string()),
+            result_handler_value: stored.then.as_ref().and_then(|handler| handler.context.clone()),
             started_at_ms: stored.since.map(Time::as_millis),
             is_cancelled: stored.is_cancelled,
             error: None,

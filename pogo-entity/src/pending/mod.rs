@@ -89,10 +89,12 @@ pub async fn drop_item<B>(
     if let (Place::Inbox(channel), Some(sender)) = (place, &item.sender) {
         check_sender_is_gone(&member, id, sender, channel).await?;
     }
+
     let fork = match request(&member, id, place, Relayed::Drop).await? {
         Reached::Running => None,
         Reached::Paused => drop_while_paused(&member, id, place).await?,
     };
+
     tracing::info!(target: LOG, entity = %Escaped(id), item = item.id, kind = %item.kind, "an operator has dropped or cancelled an item");
     Ok(Dropped { item, fork })
 }
@@ -132,7 +134,7 @@ async fn find(
     id: &ChildId,
     item: &str,
 ) -> Result<(Place, Item), ItemError> {
-    let found = read(member, id).await?.items().find(|(_, it)| it.id == item);
+    let found = read(member, id).await?.items().find(|(_, stored)| stored.id == item);
     found.ok_or_else(|| ItemError::no_item(id, item))
 }
 
@@ -142,8 +144,11 @@ async fn read(member: &Supervisor<()>, id: &ChildId) -> Result<Contents, ItemErr
         Err(ChildStateError::NotFound { id }) => return Err(ItemError::NotFound { id }),
         Err(error) => return Err(ItemError::unavailable(id, error)),
     };
+
     match state.current {
-        Some(it) => Contents::parse(&it.state).map_err(|error| ItemError::unavailable(id, error)),
+        Some(current) => {
+            Contents::parse(&current.state).map_err(|error| ItemError::unavailable(id, error))
+        }
         None if state.is_missing => Err(ItemError::unavailable(id, "its checkpoint is missing")),
         None => Ok(Contents::EMPTY),
     }
@@ -185,6 +190,7 @@ async fn request(
 ) -> Result<Reached, ItemError> {
     let request = to_raw_value(&Request::relayed(action(place)))
         .map_err(|error| ItemError::refused(id, error))?;
+
     let reply = match member.call_json(id, &request, TIMEOUT).await {
         Ok(replied) => replied.reply,
         Err(CallError::Paused { .. }) => return Ok(Reached::Paused),
@@ -192,6 +198,7 @@ async fn request(
         Err(error) if error.may_have_run() => return Err(ItemError::unknown(id, error)),
         Err(error) => return Err(ItemError::unavailable(id, error)),
     };
+
     match crate::json::decode(&reply) {
         Ok(Response::Ok(_)) => Ok(Reached::Running),
         Ok(Response::Missing) => Err(ItemError::no_item(id, place)),
@@ -212,6 +219,7 @@ async fn drop_while_paused(
         let reason = "a paused entity cannot cancel a message: resume it; to hold the message back, pause its receiver first";
         return Err(ItemError::refused(id, reason));
     }
+
     let edit = replacement::dropping(place).map_err(|error| ItemError::refused(id, error))?;
     match internal::set_raw_state(member, id, edit.into()).await {
         Ok(replaced) => Ok(replaced.fork),

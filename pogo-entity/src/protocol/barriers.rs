@@ -25,18 +25,20 @@ impl<K: Copy + Eq, V: Copy> Barriers<K, V> {
 
     /// Returns the lowest value that passes the barrier of `subject`.
     pub(crate) fn required(&self, subject: K) -> V {
-        self.recent.iter().find(|it| it.0 == subject).map_or(self.floor, |it| it.1)
+        let barrier = self.recent.iter().find(|(listed, _)| *listed == subject);
+        barrier.map_or(self.floor, |(_, value)| *value)
     }
 
     /// Returns the lowest value that passes every barrier.
     pub(crate) fn latest(&self) -> V {
-        self.recent.back().map_or(self.floor, |it| it.1)
+        self.recent.back().map_or(self.floor, |(_, value)| *value)
     }
 
     /// Raises the barrier of `subject` to `value`, which must exceed [`latest`](Self::latest).
     pub(crate) fn raise(&mut self, subject: K, value: V, capacity: usize) {
-        self.recent.retain(|it| it.0 != subject);
+        self.recent.retain(|(listed, _)| *listed != subject);
         self.recent.push_back((subject, value));
+
         if self.recent.len() > capacity
             && let Some((_, oldest)) = self.recent.pop_front()
         {

@@ -99,8 +99,10 @@ impl<R> Inbox<R> {
         let is_current = generations.accepts(header);
         let unchanged = Admission { is_current, has_forgotten: false };
         let Some(row) = self.0.get_mut(&header.channel) else { return unchanged };
+
         if header.confirmed > row.confirmed {
             let count = usize::try_from(header.confirmed - row.confirmed).unwrap_or(usize::MAX);
+            // The start marker belongs to the message after the results. It ends if that message is confirmed too.
             row.started_by = row.started_by.filter(|_| count <= row.results.len());
             row.results.drain(..count.min(row.results.len()));
             row.confirmed = header.confirmed;
@@ -111,21 +113,24 @@ impl<R> Inbox<R> {
         } else {
             return unchanged;
         }
+
         if row.is_empty() {
             self.0.remove(&header.channel);
         }
+
+        // Without its result, a delayed copy of a forgotten message would look new.
         generations.advance(header.channel);
         Admission { is_current, has_forgotten: true }
     }
 
     /// Returns the results of the first messages of a current attempt. Its other messages are new.
     pub(crate) fn results(&self, header: &Header) -> &[R] {
-        self.row(header).map_or(&[], |it| &it.results)
+        self.row(header).map_or(&[], |row| &row.results)
     }
 
     fn row(&self, header: &Header) -> Option<&Row<R>> {
         // The row is at an earlier position if a refused write has undone the admission.
-        self.0.get(&header.channel).filter(|it| it.confirmed == header.confirmed)
+        self.0.get(&header.channel).filter(|row| row.confirmed == header.confirmed)
     }
 
     fn row_mut(&mut self, &Header { channel, confirmed, .. }: &Header) -> &mut Row<R> {
@@ -162,12 +167,12 @@ impl<R> Inbox<R> {
 
     /// Marks a channel as harmless for the next run. Returns `false` if it has no row, or has a start marker.
     pub(crate) fn mark_harmless(&mut self, channel: UniqueId) -> bool {
-        let row = self.0.get_mut(&channel).filter(|it| it.started_by.is_none());
-        row.map(|it| it.is_harmless = true).is_some()
+        let row = self.0.get_mut(&channel).filter(|row| row.started_by.is_none());
+        row.map(|row| row.is_harmless = true).is_some()
     }
 
     pub(crate) fn is_harmless(&self, channel: UniqueId) -> bool {
-        self.0.get(&channel).is_some_and(|it| it.is_harmless)
+        self.0.get(&channel).is_some_and(|row| row.is_harmless)
     }
 
     /// Removes the marks of all harmless channels, and returns those channels.
@@ -182,11 +187,11 @@ impl<R> Inbox<R> {
     }
 
     pub(crate) fn lacks_sender(&self, channel: UniqueId) -> bool {
-        self.0.get(&channel).is_some_and(|it| it.sender.is_none())
+        self.0.get(&channel).is_some_and(|row| row.sender.is_none())
     }
 
     pub(crate) fn set_sender(&mut self, channel: UniqueId, sender: ChildId) {
-        self.0.entry(channel).and_modify(|it| it.sender = Some(sender));
+        self.0.entry(channel).and_modify(|row| row.sender = Some(sender));
     }
 
     /// Forgets the results of a sender that will never confirm them, and outdates its delayed attempts.
@@ -199,10 +204,11 @@ impl<R> Inbox<R> {
 
     /// Returns an upper bound on the stored size of the rows.
     pub(crate) fn bytes(&self, result_bytes: impl Fn(&R) -> usize) -> usize {
-        let results = self.0.values().flat_map(|it| &it.results);
-        let senders = self.0.values().filter_map(|it| it.sender.as_ref()).map(sender_bytes);
+        let results = self.0.values().flat_map(|row| &row.results);
+        let senders = self.0.values().filter_map(|row| row.sender.as_ref()).map(sender_bytes);
         let markers =
-            self.0.values().filter(|it| it.started_by.is_some() || it.is_harmless).count();
+            self.0.values().filter(|row| row.started_by.is_some() || row.is_harmless).count();
+
         self.0.len() * ROW_BYTES
             + markers * MARKER_BYTES
             + results.map(result_bytes).chain(senders).sum::<usize>()

@@ -25,9 +25,12 @@ impl OpenTickets {
     ) -> Ticket {
         self.last += 1;
         let number = self.last;
+
         // A call that is neither polled nor dropped must not hold the floor for ever.
-        let oldest = self.deadlines.range((entity, 0)..(entity, number)).find(|it| *it.1 >= now);
+        let mut earlier = self.deadlines.range((entity, 0)..(entity, number));
+        let oldest = earlier.find(|(_, expiry)| **expiry >= now);
         let floor = oldest.map_or(number, |((_, number), _)| *number);
+
         self.deadlines.insert((entity, number), deadline);
         Ticket { caller, number, floor, deadline, is_repeat: false }
     }
@@ -89,11 +92,14 @@ impl Inquiry {
 
     pub(crate) const fn observe(&mut self, observation: Observation, is_repeatable: bool) -> Step {
         use Observation::{Cancelled, Expired, Lost, Refused, Settled};
+
+        // A refusal or an expiry describes only this attempt, so it cannot end the doubt about an earlier one.
         self.is_in_doubt = match observation {
             Lost => true,
             Settled | Cancelled(_) => false,
             Refused(_) | Expired => self.is_in_doubt,
         };
+
         match observation {
             Refused(Obstacle::Permanent) | Expired if self.is_in_doubt => Step::GiveUp,
             _ if self.is_in_doubt => Step::Repeat,

@@ -86,13 +86,15 @@ impl<R> Tickets<R> {
 
     pub(crate) fn judge(&self, ticket: &Ticket, is_repeatable: bool, now: Time) -> Verdict<'_, R> {
         let row = self.callers.get(&ticket.caller);
-        if let Some(outcome) = row.and_then(|it| it.outcome(ticket.number)) {
+        if let Some(outcome) = row.and_then(|row| row.outcome(ticket.number)) {
             return Verdict::Known(outcome);
         }
+
         let may_be_forgotten =
-            ticket.deadline <= self.horizon || row.is_some_and(|it| ticket.number < it.floor);
+            ticket.deadline <= self.horizon || row.is_some_and(|row| ticket.number < row.floor);
         // The row of a caller with a slow clock would expire while that caller waits.
         let is_late = !ticket.is_repeat && ticket.deadline < now;
+
         if may_be_forgotten || is_late {
             Verdict::Expired(self.horizon.max(now))
         } else if ticket.is_repeat && !is_repeatable {
@@ -106,9 +108,11 @@ impl<R> Tickets<R> {
     pub(crate) fn record(&mut self, ticket: &Ticket, outcome: Outcome<R>) {
         let empty = Row { floor: 0, deadline: Time::ZERO, outcomes: VecDeque::new() };
         let row = self.callers.or_insert(ticket.caller, empty);
+
         row.floor = row.floor.max(ticket.floor);
         row.deadline = row.deadline.max(ticket.deadline);
         row.outcomes.drain(..row.position(row.floor));
+
         // Most rows have one outcome, and the first allocation would be for four.
         if row.outcomes.is_empty() {
             row.outcomes.reserve_exact(1);
@@ -133,7 +137,7 @@ impl<R> Tickets<R> {
 
     /// Returns an upper bound on the stored size of the rows.
     pub(crate) fn bytes(&self, reply_bytes: impl Fn(&R) -> usize) -> usize {
-        let outcomes = self.callers.values().flat_map(|it| &it.outcomes);
+        let outcomes = self.callers.values().flat_map(|row| &row.outcomes);
         let sizes = outcomes.map(|(_, outcome)| match outcome {
             Outcome::Ok(reply) => OUTCOME_BYTES + reply_bytes(reply),
             Outcome::Applied | Outcome::Cancelled => OUTCOME_BYTES,
@@ -148,11 +152,12 @@ pub(crate) const OUTCOME_BYTES: usize = 36;
 
 impl<R> Row<R> {
     fn position(&self, number: u64) -> usize {
-        self.outcomes.partition_point(|it| it.0 < number)
+        self.outcomes.partition_point(|(stored, _)| *stored < number)
     }
 
     fn outcome(&self, number: u64) -> Option<&Outcome<R>> {
-        self.outcomes.get(self.position(number)).filter(|it| it.0 == number).map(|it| &it.1)
+        let (stored, outcome) = self.outcomes.get(self.position(number))?;
+        (*stored == number).then_some(outcome)
     }
 
     fn expiry(&self) -> Time {

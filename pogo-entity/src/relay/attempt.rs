@@ -87,6 +87,7 @@ impl Attempt {
                 Failure::temporary(Cause::Interrupted, "an operator has cancelled an item");
             Report { failure: Some(failure), ..Report::of(&self.route) }
         });
+
         Report { lost_until: is_unanswered.then(|| batch_end(&self.route)), ..report }
     }
 
@@ -95,6 +96,7 @@ impl Attempt {
         if let Some(delay) = self.delay {
             sleep(delay).await;
         }
+
         let mut report = Report::of(&self.route);
         let result = match &self.route.to {
             Target::Entity { settings, .. } => {
@@ -105,12 +107,13 @@ impl Attempt {
                 })
             }
             Target::Effect(_) if report.is_parked => {
-                self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
+                self.pass_gate().await.map(|item| report.results.push(Raw::clone(&item.args)))
             }
             // Its failing attempts keep the problem reported, also after a move or an eviction.
             Target::Effect(_) if self.route.to.is_parked_message() => Err(PARKED_REASON.to_owned()),
             Target::Effect(name) => self.attempt_effect(name, &mut report).await,
         };
+
         if let Err(reason) = result {
             report.failure = Some(Failure::temporary(Cause::Unavailable, reason));
         }
@@ -127,18 +130,20 @@ impl Attempt {
             Some(known) => known,
             None => receipt(self.call(&to, Relayed::Probe).await)?.generation,
         };
+
         // The order matters: if a successor settles these messages after the gate, that outdates the generation.
         // Even an available kind needs this proof, or an outdated instance would repeat its messages.
         internal::confirm(&self.child).await.map_err(describe)?;
+
         let channel = &self.route.channel;
         let positions = channel.settled()..batch_end(&self.route);
-        let messages = channel.items().iter().zip(positions).map(|(it, position)| Message {
-            name: it.name.clone(),
-            args: Raw::clone(&it.args),
-            wants_result: it.then.is_some(),
-            is_cancelled: it.is_cancelled,
+        let messages = channel.items().iter().zip(positions).map(|(item, position)| Message {
+            name: item.name.clone(),
+            args: Raw::clone(&item.args),
+            wants_result: item.then.is_some(),
+            is_cancelled: item.is_cancelled,
             is_suspect: position < self.suspect_until,
-            trace: it.trace.clone(),
+            trace: item.trace.clone(),
         });
         let batch = Batch {
             header: channel.header(generation),
@@ -146,6 +151,8 @@ impl Attempt {
             is_last_attempt: self.is_last,
             sender: Some(self.child.id().clone()),
         };
+
+        // The flag is set before the call, because an interruption can drop this future during the call.
         *is_unanswered = true;
         let response = self.call(&to, Relayed::Batch(batch)).await;
         *is_unanswered = response.as_ref().is_err_and(CallError::may_have_run);
@@ -159,10 +166,10 @@ impl Attempt {
     }
 
     async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Box<RawValue>, CallError> {
-        let request = to_raw_value(&Request::relayed(body)).map_err(|it| CallError::Illegible {
-            id: to.spec.id.clone(),
-            reason: it.to_string(),
+        let request = to_raw_value(&Request::relayed(body)).map_err(|error| {
+            CallError::Illegible { id: to.spec.id.clone(), reason: error.to_string() }
         })?;
+
         let member = self.child.supervisor()?;
         let consistency =
             if to.is_available { Consistency::Available } else { Consistency::Deployment };
@@ -186,18 +193,24 @@ impl Attempt {
     /// Returns an error if the effect has not begun. Otherwise the report has its outcome.
     async fn attempt_effect(&self, name: &str, report: &mut Report) -> Result<(), String> {
         let index = self.kind.table().effect(name).ok_or("this member has no such effect")?;
+
+        // The gate comes last, because the guard may have to wait for a move.
         report.guard = Some(moves::begin_effect(&self.child).await);
         let item = self.pass_gate().await?;
+
         let cx = EffectContext {
             id: EffectId(self.route.channel.id()),
             kind: self.kind.settings().kind,
             entity: self.child.id().clone(),
             supervisor: self.child.supervisor().map_err(describe)?,
-            age: item.since.map_or(Duration::ZERO, |it| Time::from(self.child.now()).since(it)),
+            age: item
+                .since
+                .map_or(Duration::ZERO, |start| Time::from(self.child.now()).since(start)),
         };
         let span = Caller::of_item(item.trace.as_ref()).child_span(|parent| {
             tracing::info_span!(target: LOG, parent: parent, "effect", entity = %Escaped(self.child.id()), effect = name, id = %cx.id)
         });
+
         let effect = self.kind.run_effect(index, &item.args, cx).ok_or("it has no code")?;
         let limit = self.kind.settings().effect_timeout;
         let result =
@@ -209,6 +222,7 @@ impl Attempt {
                     Err(Failure::temporary(Cause::TimedOut, reason))
                 }
             };
+
         report.effect = Some(self.kind.table().effect_label(index));
         match result {
             Ok(value) => report.results.push(value),

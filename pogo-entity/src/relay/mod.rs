@@ -104,7 +104,7 @@ impl Reports {
     /// Parked results come last, because the retries of a handler that hangs would delay all other results.
     fn pop(&self) -> Option<Report> {
         let mut queue = self.lock();
-        let next = queue.iter().position(|it| !it.is_parked).unwrap_or(0);
+        let next = queue.iter().position(|report| !report.is_parked).unwrap_or(0);
         queue.remove(next)
     }
 
@@ -169,7 +169,8 @@ impl Progress {
 
     /// Returns whether another failure of the next message's handler should become its result.
     fn is_last_attempt(&self, route: &Route) -> bool {
-        let has_result_handler = route.channel.items().front().is_some_and(|it| it.then.is_some());
+        let has_result_handler =
+            route.channel.items().front().is_some_and(|item| item.then.is_some());
         let gives_up_early = has_result_handler || self.may_be_deadlocked;
         let attempts = if gives_up_early { HANDLER_ATTEMPTS } else { ATTEMPTS_BEFORE_PARKING };
         self.handler_failures >= attempts - 1
@@ -215,28 +216,34 @@ impl Relay {
         let is_inherited = !mem::replace(&mut self.has_dispatched, true);
         let mut earlier = mem::take(&mut self.channels);
         let drafted: BTreeMap<_, _> =
-            draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
+            draft.routes().iter().map(|route| (route.channel.id(), Step::of(route))).collect();
+
         for route in active_routes(&*self.kind, stored) {
             let id = route.channel.id();
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {
-                Some(it) if it.in_flight.is_some() || it.step == step => it,
-                Some(it) => Progress::new(step, it.generation, it.suspect_until),
+                Some(known) if known.in_flight.is_some() || known.step == step => known,
+                Some(outdated) => Progress::new(step, outdated.generation, outdated.suspect_until),
                 None if is_inherited => self.inherit(route),
                 None => Progress::new(step, None, 0),
             };
+
+            // An attempt has its own copy of the channel, so it cannot see a later cancellation.
             let cancellations = route.cancellations();
             if cancellations > progress.cancellations {
                 progress.interrupt();
             }
             progress.cancellations = cancellations;
+
             if progress.in_flight.is_none() && drafted.get(&id) == Some(&step) {
                 self.start(route, &mut progress);
             }
             self.channels.insert(id, progress);
         }
+
         // An operator has dropped these channels. Each stays until its report arrives, because that may hold a busy guard.
-        for (id, mut progress) in earlier.into_iter().filter(|(_, it)| it.in_flight.is_some()) {
+        let dropped = earlier.into_iter().filter(|(_, progress)| progress.in_flight.is_some());
+        for (id, mut progress) in dropped {
             progress.interrupt();
             self.channels.insert(id, progress);
         }
@@ -284,6 +291,7 @@ impl Relay {
             is_last: progress.is_last_attempt(route),
         };
         progress.attempts = progress.attempts.saturating_add(1);
+
         let (handle, interruption) = AbortHandle::new_pair();
         progress.in_flight = Some(handle);
         let reports = self.reports();
@@ -294,28 +302,30 @@ impl Relay {
     pub(crate) fn finish(&mut self, report: &Report, to: &Target) -> Option<&str> {
         let progress = self.channels.get_mut(&report.channel)?;
         let failure = report.failure.as_ref().filter(|_| report.results.is_empty());
+
         progress.in_flight = None;
         progress.generation = report.generation;
         progress.suspect_until = report.lost_until.unwrap_or(progress.suspect_until);
-        if let Some(failure) = failure.filter(|it| !it.is_retryable) {
+        if let Some(failure) = failure.filter(|failure| !failure.is_retryable) {
             progress.handler_failures += 1;
             progress.may_be_deadlocked = failure.cause == Cause::OutboxFull;
         }
 
         let is_lasting = to.is_parked_message() || progress.since.elapsed() >= UNHEALTHY_AFTER;
         let lasting = failure.filter(|_| is_lasting);
-        progress.problem = lasting.map(|it| format!("its outbox waits for {to}: {}", it.reason));
+        progress.problem =
+            lasting.map(|failure| format!("its outbox waits for {to}: {}", failure.reason));
         progress.problem.as_deref()
     }
 
     /// Returns the earliest time since which a channel has made no progress in this run.
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
-        self.channels.values().map(|it| it.since).min()
+        self.channels.values().map(|progress| progress.since).min()
     }
 
     /// Returns why the entity is unhealthy, if a channel makes it so.
     pub(crate) fn problem(&self) -> Option<&str> {
-        self.channels.values().find_map(|it| it.problem.as_deref())
+        self.channels.values().find_map(|progress| progress.problem.as_deref())
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn begin_effect(child: &EntityChild) -> BusyGuard {
         if stop_delay(child).await.is_none() {
             return guard;
         }
+
         // This guard hides any other reason for the delay.
         drop(guard);
         loop {
