@@ -69,6 +69,7 @@ impl Client {
             ticket: None,
             losses: Vec::new(),
         };
+
         if internal::boot(&self.member).is_none() {
             // A member that is still joining can issue no ticket, and does not know the time of a failover.
             tokio::select! {
@@ -77,6 +78,7 @@ impl Client {
                 () = internal::sleep(&self.member, attempts.timeout() / 2) => {}
             }
         }
+
         attempts.run().await
     }
 
@@ -108,9 +110,10 @@ impl Attempts<'_> {
         let mut pause = Duration::ZERO;
         let mut left = self.time_left();
         self.issue_ticket(Time::ZERO, left);
+
         loop {
             self.request.set_ticket(
-                self.ticket.map(|it| Ticket { is_repeat: inquiry.is_in_doubt(), ..it }),
+                self.ticket.map(|ticket| Ticket { is_repeat: inquiry.is_in_doubt(), ..ticket }),
             );
             let lost_on = OnceLock::new();
             let call = noting_loss(self.child.call(&self.request), &lost_on);
@@ -118,7 +121,9 @@ impl Attempts<'_> {
             if lost_on.get().is_some_and(|process| self.is_second_loss(*process)) {
                 return self.give_up_after_crashes();
             }
-            let response = result.map_or_else(|it| self.response_for(&it), |it| it.reply);
+
+            let response =
+                result.map_or_else(|error| self.response_for(&error), |replied| replied.reply);
             let step = if let Response::Resend(nonce) = response {
                 self.request.nonce = Some(nonce);
                 Step::Repeat
@@ -131,11 +136,13 @@ impl Attempts<'_> {
             if step == Step::Return {
                 return response;
             }
+
             if step != Step::GiveUp && !pause.is_zero() {
                 internal::sleep(&self.client.member, pause.min(self.time_left())).await;
             }
             pause = (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
             left = self.time_left();
+
             if inquiry.is_in_doubt()
                 && (step == Step::GiveUp || left.is_zero() || !self.may_repeat())
             {
@@ -143,10 +150,10 @@ impl Attempts<'_> {
             } else if left.is_zero() || (step == Step::Restart && left < self.margin()) {
                 return response;
             } else if step == Step::Restart {
-                self.issue_ticket(
-                    if let Response::Expired(it) = response { it } else { Time::ZERO },
-                    left,
-                );
+                // If this member's clock is slow, only a deadline after the entity's horizon is accepted.
+                let horizon =
+                    if let Response::Expired(time) = response { time } else { Time::ZERO };
+                self.issue_ticket(horizon, left);
             }
         }
     }
@@ -157,6 +164,7 @@ impl Attempts<'_> {
         if process.is_none() || !self.losses.contains(&process) {
             self.losses.push(process);
         }
+
         // The further attempts of any other kind run no handler.
         self.client.settings.is_repeatable && self.losses.len() >= 2
     }
@@ -165,6 +173,7 @@ impl Attempts<'_> {
         let entity = self.child.id();
         let handler = self.request.name();
         tracing::warn!(target: LOG, entity = %Escaped(entity), handler, "two members failed while they had a call; it is not repeated, because it may be the cause");
+
         let reason = format!(
             "two members failed while they had this call of {handler:?} to {entity:?}; it is not repeated, because its input may have crashed them"
         );
@@ -179,8 +188,8 @@ impl Attempts<'_> {
     /// Returns whether a member has failed during this call, or at most one failover before it.
     fn overlaps_failover(&self) -> bool {
         let member = &self.client.member;
-        last_member_failure(member).is_some_and(|at| {
-            self.began.saturating_duration_since(at) <= internal::failover_time(member)
+        last_member_failure(member).is_some_and(|failed_at| {
+            self.began.saturating_duration_since(failed_at) <= internal::failover_time(member)
         })
     }
 
@@ -231,6 +240,7 @@ impl Attempts<'_> {
     /// Gives a write without a key a new ticket, whose deadline is after `horizon`.
     fn issue_ticket(&mut self, horizon: Time, left: Duration) {
         self.close_ticket();
+
         if self.is_write
             && self.request.key.is_none()
             && let Some(boot) = internal::boot(&self.client.member)
@@ -270,6 +280,7 @@ fn observation(response: &Response) -> Observation {
         (true, Cause::Unavailable | Cause::Interrupted | Cause::StoreRefused) => Obstacle::Failover,
         (true, _) => Obstacle::Temporary,
     };
+
     match response {
         Response::Ok(_)
         | Response::Rejected(_)
@@ -289,6 +300,7 @@ fn unknown(last: Response) -> Response {
     if matches!(last, Response::Unknown(_)) {
         return last;
     }
+
     Response::Unknown(format!(
         "one attempt got no response, and the last one failed: {}",
         last.into_failure().reason

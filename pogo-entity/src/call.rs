@@ -39,6 +39,7 @@ impl<E: Entity> EntityRef<E> {
             with_protocol(member.on_demand_with::<EntityKind<E>>(spec.clone())?),
             with_protocol(member.child_ref::<EntityKind<E>>(id.clone())),
         ];
+
         let table = Handlers::<E>::of_entity().table;
         let inner =
             Reference::new(internal::detached(member), children, spec, Settings::of::<E>(), table)?;
@@ -136,6 +137,7 @@ pub(crate) fn decode<R: Json, X: Json>(
     match response {
         Response::Ok(json) => match crate::json::decode(&json) {
             Ok(reply) => Ok(reply),
+            // The write has been applied, so the error must not say that nothing has changed.
             Err(error) if is_write => Err(EntityError::Unknown { reason: unusable(&error) }),
             Err(error) => {
                 Err(Failure::temporary(Cause::InvalidValue, unusable(&error)).into_error())

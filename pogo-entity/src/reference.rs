@@ -51,9 +51,9 @@ impl Reference {
             return Err(StartChildError::Args { kind: spec.kind, reason });
         }
 
-        let of_entity = |it: ChildRef<AnyEntity>| {
+        let of_entity = |child: ChildRef<AnyEntity>| {
             expecting_shards(
-                internal::of_entity(it, settings.consistency, spec.exclusivity),
+                internal::of_entity(child, settings.consistency, spec.exclusivity),
                 settings.is_sharded,
             )
         };
@@ -72,7 +72,7 @@ impl Reference {
 
     /// Fails in a handler of this entity, because a request would wait for that handler.
     pub(crate) fn refuse_own_handler(&self) -> Result<(), Failure> {
-        if CURRENT.try_with(|it| it == self.id()).unwrap_or(false) {
+        if CURRENT.try_with(|current| current == self.id()).unwrap_or(false) {
             return Err(Failure::misuse(
                 "a handler cannot call its own entity: call the method directly, or use `Context::send`",
             ));
@@ -126,12 +126,15 @@ impl RawCall {
         if !self.is_write || request.key.is_some() {
             return Err(Failure::misuse("`Context::send` needs a write without a key"));
         }
+
         let settings = ReceiverSettings {
             spec: Arc::clone(&self.entity.spec),
             is_available: self.entity.client.settings.consistency == Consistency::Available,
             is_sharded: self.entity.client.settings.is_sharded,
         };
-        let settings = to_raw_value(&settings).map_err(|it| Failure::misuse(it.to_string()))?;
+        let settings =
+            to_raw_value(&settings).map_err(|error| Failure::misuse(error.to_string()))?;
+
         let to = Target::Entity { id: self.entity.id().clone(), settings: settings.into() };
         Ok((to, Item::new(request.name().to_owned().into(), request.args)))
     }
@@ -149,6 +152,7 @@ impl RawCall {
                 Ok(request) => request,
                 Err(failure) => return Response::NotApplied(failure),
             };
+
             request.trace = Caller::current();
             let child = if is_write { &entity.creating } else { &entity.existing };
             entity.client.call(child, request, is_write, within).await

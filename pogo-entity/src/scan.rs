@@ -118,10 +118,12 @@ impl<E: DeserializeOwned + Send + 'static> Scan<E> {
     ) -> Self {
         let name_offset = kind.len() + 1;
         let scan = StateScan::new(member, kind, format!("{kind}/{prefix}"));
+
         let batches = stream::try_unfold(scan, |mut scan| async move {
             let batch = scan.next_batch().await.map_err(ScanError::Interrupted)?;
-            Ok::<_, ScanError>(batch.map(|it| (stream::iter(it).map(Ok), scan)))
+            Ok::<_, ScanError>(batch.map(|checkpoints| (stream::iter(checkpoints).map(Ok), scan)))
         });
+
         let entities = batches.try_flatten().try_filter_map(move |(id, checkpoint)| {
             let name = id.as_str().get(name_offset..).unwrap_or_default();
             ready(entity_of(name.to_owned(), checkpoint.as_deref(), decode))
@@ -147,8 +149,9 @@ fn entity_of<E>(
     decode: Decoder<E>,
 ) -> Result<Option<(String, E)>, ScanError> {
     let Some(checkpoint) = checkpoint else { return Err(ScanError::StateLost { name }) };
-    match Contents::parse(checkpoint).and_then(|it| decode(&it)) {
-        Ok(state) => Ok(state.map(|it| (name, it))),
+
+    match Contents::parse(checkpoint).and_then(|contents| decode(&contents)) {
+        Ok(state) => Ok(state.map(|state| (name, state))),
         Err(error) => Err(ScanError::Undecodable { name, reason: error.to_string() }),
     }
 }

@@ -55,10 +55,11 @@ impl Caller {
     pub(crate) fn child_span(&self, create: impl Fn(Option<Id>) -> Span) -> HandlerSpan {
         #[cfg(feature = "opentelemetry")]
         let context = remote::context(&self.traceparent, &self.tracestate);
+
         // The id of a span is valid only for its own subscriber.
         let local = self.span.as_ref().and_then(|span| {
-            span.with_subscriber(|(id, it)| {
-                dispatcher::with_default(it, || create(Some(id.clone())))
+            span.with_subscriber(|(id, subscriber)| {
+                dispatcher::with_default(subscriber, || create(Some(id.clone())))
             })
         });
         let own = local.unwrap_or_else(|| {
@@ -67,6 +68,7 @@ impl Caller {
             remote::set_parent(&span, context.as_ref());
             span
         });
+
         HandlerSpan {
             own,
             caller: self.span.clone().unwrap_or_else(Span::none),
@@ -133,19 +135,25 @@ mod remote {
     pub(super) fn headers(span: &Span) -> Option<(String, String)> {
         let own = span.context();
         let attached = Context::current();
-        let trace = |it: &Context| it.span().span_context().trace_id();
+        let trace = |context: &Context| context.span().span_context().trace_id();
         // In a handler whose span is disabled, only the attached context is in the trace of its caller.
         let is_hidden =
             attached.span().span_context().is_valid() && trace(&attached) != trace(&own);
         let context = if is_hidden { attached } else { own };
+
         let span = context.span();
-        let it = Some(span.span_context()).filter(|it| it.is_valid())?;
-        let parent = format!("00-{}-{}-{:02x}", it.trace_id(), it.span_id(), it.trace_flags());
-        Some((parent, it.trace_state().header()))
+        let current = Some(span.span_context()).filter(|candidate| candidate.is_valid())?;
+        let parent = format!(
+            "00-{}-{}-{:02x}",
+            current.trace_id(),
+            current.span_id(),
+            current.trace_flags()
+        );
+        Some((parent, current.trace_state().header()))
     }
 
     pub(super) fn context(traceparent: &str, tracestate: &str) -> Option<Context> {
-        parse(traceparent, tracestate).map(|it| Context::new().with_remote_span_context(it))
+        parse(traceparent, tracestate).map(|parent| Context::new().with_remote_span_context(parent))
     }
 
     pub(super) fn set_parent(span: &Span, parent: Option<&Context>) {

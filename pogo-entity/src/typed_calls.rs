@@ -110,7 +110,7 @@ impl<E: Entity, R: Json, X: Json> Future for WriteCall<E, R, X> {
     type Output = Result<R, EntityError<X>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
-        self.0.poll(cx).map(|it| decode(it, self.0.call.is_write))
+        self.0.poll(cx).map(|response| decode(response, self.0.call.is_write))
     }
 }
 
@@ -118,7 +118,7 @@ impl<E: Entity, R: Json, X: Json> Future for ReadCall<E, R, X> {
     type Output = Result<R, EntityError<X>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
-        self.0.poll(cx).map(|it| decode(it, self.0.call.is_write))
+        self.0.poll(cx).map(|response| decode(response, self.0.call.is_write))
     }
 }
 

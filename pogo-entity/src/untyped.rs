@@ -23,12 +23,13 @@ impl PublicHandler {
     /// Returns the public handlers of `E`.
     pub fn all<E: Entity>() -> Vec<Self> {
         let Handlers { table, effect_results, .. } = Handlers::<E>::of_entity();
-        let methods = E::PUBLIC_METHODS.iter().filter(|it| {
-            !it.signature.is_some_and(|signature| signature().can_handle_result(&effect_results))
-        });
+        let can_handle_result = |method: &PublicMethod| {
+            method.signature.is_some_and(|signature| signature().can_handle_result(&effect_results))
+        };
+        let methods = E::PUBLIC_METHODS.iter().filter(|method| !can_handle_result(method));
 
-        let handlers = methods.filter_map(|it| table.handler(it.name));
-        handlers.map(|it| Self { name: it.name, is_write: it.is_write }).collect()
+        let handlers = methods.filter_map(|method| table.handler(method.name));
+        handlers.map(|handler| Self { name: handler.name, is_write: handler.is_write }).collect()
     }
 
     /// Returns the handler's name in requests.
@@ -93,7 +94,7 @@ impl Signature {
 
     fn can_handle_result(&self, effect_results: &[TypeId]) -> bool {
         let takes_result =
-            self.takes_delivery || self.inputs.iter().any(|it| effect_results.contains(it));
+            self.takes_delivery || self.inputs.iter().any(|input| effect_results.contains(input));
         takes_result && self.output == TypeId::of::<Reply<()>>()
     }
 }

@@ -81,11 +81,12 @@ impl Request {
 
     /// Returns the name of the handler.
     pub(crate) fn name(&self) -> &str {
-        self.ticketed.as_ref().map(|it| &it.0).or(self.name.as_ref()).map_or("", |it| it)
+        let ticketed_name = self.ticketed.as_ref().map(|(name, _)| name);
+        ticketed_name.or(self.name.as_ref()).map_or("", |name| name)
     }
 
     pub(crate) fn ticket(&self) -> Option<&Ticket> {
-        self.ticketed.as_ref().map(|it| &it.1)
+        self.ticketed.as_ref().map(|(_, ticket)| ticket)
     }
 
     pub(crate) fn set_ticket(&mut self, ticket: Option<Ticket>) {
@@ -208,6 +209,7 @@ impl Response {
     /// Describes a response that is not the one that its recipient needs.
     pub(crate) fn into_failure(self) -> Failure {
         let interrupted = |reason| Failure::temporary(Cause::Interrupted, reason);
+
         match self {
             Self::NotApplied(failure) | Self::Cancelled(failure) => failure,
             Self::Unknown(reason) => Failure::temporary(Cause::Unavailable, reason),

@@ -88,15 +88,18 @@ impl Subscription {
             let shared = Arc::clone(&self.feed.shared);
             // Created before the check, so that a concurrent result is not missed.
             let published = shared.published.notified();
+
             let end = {
                 let state = lock(&shared.state);
                 let latest = state.latest.as_ref().filter(|_| state.served >= self.number);
-                if let Some((response, hash)) = latest.filter(|it| Some(it.1) != self.seen) {
+                let unseen = latest.filter(|(_, hash)| Some(*hash) != self.seen);
+                if let Some((response, hash)) = unseen {
                     self.seen = Some(*hash);
                     return Some(response.clone());
                 }
                 state.end
             };
+
             match end {
                 None => published.await,
                 Some(End::MemberStopped) => return None,
@@ -115,13 +118,16 @@ impl Feed {
     fn find_or_start(entity: &Arc<Reference>, request: &Request) -> Arc<Self> {
         let all = internal::extension::<_, Feeds>(&entity.client.member);
         let key = (entity.id().clone(), request.name().to_owned(), request.args.get().to_owned());
+
         // Declared before the guard, because dropping a feed takes the same lock.
         let existing;
         let mut feeds = lock(&all.0);
         existing = feeds.get(&key).and_then(Weak::upgrade);
-        if let Some(feed) = existing.as_ref().filter(|it| lock(&it.shared.state).end.is_none()) {
+        let running = existing.as_ref().filter(|feed| lock(&feed.shared.state).end.is_none());
+        if let Some(feed) = running {
             return Arc::clone(feed);
         }
+
         let shared = Arc::<Shared>::default();
         let reader = Reader {
             entity: Arc::clone(entity),
@@ -131,6 +137,7 @@ impl Feed {
             pause: Duration::ZERO,
         };
         let task = tokio::spawn(reader.run()).abort_handle();
+
         let feed = Arc::new(Self { key: key.clone(), all: Arc::clone(&all), shared, task });
         feeds.insert(key, Arc::downgrade(&feed));
         feed
@@ -140,8 +147,10 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.task.abort();
+
+        // A new feed may already have taken this key, and its entry must stay.
         let mut feeds = lock(&self.all.0);
-        if feeds.get(&self.key).is_some_and(|it| it.strong_count() == 0) {
+        if feeds.get(&self.key).is_some_and(|feed| feed.strong_count() == 0) {
             feeds.remove(&self.key);
         }
     }
@@ -158,24 +167,28 @@ impl Shared {
 
     /// Waits until a subscription needs its first result.
     async fn has_newcomer(&self) {
+        // Created before the check, so that a concurrent subscription is not missed.
         let subscribed = self.subscribed.notified();
         let is_waiting = {
             let state = lock(&self.state);
             state.served < state.subscriptions
         };
+
         if !is_waiting {
             subscribed.await;
         }
     }
 
     fn publish(&self, response: Response, served: u64) {
-        let json =
-            to_raw_value(&response).and_then(|it| canonical(&it).or_else(|_| Ok(it.to_string())));
+        // Equal maps can list their entries in different orders, which must not count as a change.
+        let json = to_raw_value(&response)
+            .and_then(|raw| canonical(&raw).or_else(|_| Ok(raw.to_string())));
         let hash = xxh3_128(json.unwrap_or_default().as_bytes());
+
         let mut state = lock(&self.state);
         let has_newcomers = mem::replace(&mut state.served, served) != served;
         let previous = state.latest.replace((response, hash));
-        if has_newcomers || previous.is_none_or(|it| it.1 != hash) {
+        if has_newcomers || previous.is_none_or(|(_, previous_hash)| previous_hash != hash) {
             self.published.notify_waiters();
         }
     }
@@ -204,6 +217,7 @@ impl Reader {
             () = stopped => {}
             () = self.follow() => {}
         }
+
         self.shared.end(End::MemberStopped);
     }
 
@@ -223,9 +237,11 @@ impl Reader {
     async fn read(&mut self) {
         let mut crash_pause = CRASH_PAUSE;
         loop {
+            // The count is taken before the read, because the result may be outdated for a stream that begins later.
             let served = lock(&self.shared.state).subscriptions;
             let Reference { client, existing, .. } = &*self.entity;
             let response = client.call(existing, self.request.clone(), false, None).await;
+
             if let Response::NotApplied(Failure { cause: Cause::Crashed, .. }) = response {
                 self.publish_for(&response, crash_pause).await;
                 crash_pause = crash_pause.saturating_mul(4);
@@ -243,6 +259,7 @@ impl Reader {
         loop {
             let served = lock(&self.shared.state).subscriptions;
             self.shared.publish(response.clone(), served);
+
             tokio::select! {
                 biased;
                 () = &mut elapsed => return,
@@ -261,6 +278,7 @@ impl Reader {
                 result = internal::long_poll(self.entity.existing.call(&request).within(RENEWAL * 2)) => result,
                 () = internal::sleep(self.member(), RENEWAL) => continue,
             };
+
             self.version = None;
             match result {
                 Ok(Response::Version(version)) => {
@@ -290,6 +308,7 @@ impl Reader {
             }
             Err(Stopped)
         };
+
         tokio::select! {
             biased;
             Ok(()) = created => {}

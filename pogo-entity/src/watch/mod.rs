@@ -46,7 +46,7 @@ pub struct Watch<R, X = Never> {
 
 impl<R: Json, X: Json> Watch<R, X> {
     pub(crate) fn new(call: RawCall) -> Self {
-        Self { responses: responses(call), decode: |it| decode(it, false) }
+        Self { responses: responses(call), decode: |response| decode(response, false) }
     }
 
     /// Waits for the next result. Returns `None` at the end of the stream.
@@ -61,8 +61,9 @@ impl<R: Json, X: Json> Watch<R, X> {
 fn responses(RawCall { entity, request, is_write, .. }: RawCall) -> BoxStream<'static, Response> {
     let request =
         if is_write { Err(Failure::misuse("only a read can be watched")) } else { request };
+
     let responses = stream::once(async move {
-        match request.and_then(|it| entity.refuse_own_handler().map(|()| it)) {
+        match request.and_then(|request| entity.refuse_own_handler().map(|()| request)) {
             Ok(mut request) => {
                 // A stale read could return an older value after a newer one.
                 request.stale = false;
@@ -82,7 +83,7 @@ impl<R, X> Stream for Watch<R, X> {
     type Item = Result<R, EntityError<X>>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
-        self.responses.as_mut().poll_next(cx).map(|it| it.map(self.decode))
+        self.responses.as_mut().poll_next(cx).map(|next| next.map(self.decode))
     }
 }
 

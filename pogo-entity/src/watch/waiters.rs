@@ -38,6 +38,8 @@ impl Waiters {
         if wait.seen != Some(self.version) {
             return to.send(Response::Version(Box::new(self.version)));
         }
+
+        // A watch must not delay a move or a drain (R40).
         internal::allow_stop(&to);
         self.waiting.retain(ReplyTo::is_wanted);
         self.waiting.push(to);
