@@ -44,15 +44,16 @@ struct Marked<T> {
 /// Returns the list in `json` if that has the marked form.
 fn marked(json: &RawValue) -> Option<Vec<&RawValue>> {
     // Serde would also read a struct from an array.
-    let object = Some(json.get()).filter(|it| it.starts_with('{'))?;
-    serde_json::from_str::<Marked<_>>(object).ok().map(|it| it.values)
+    let object = Some(json.get()).filter(|text| text.starts_with('{'))?;
+    serde_json::from_str::<Marked<_>>(object).ok().map(|list| list.values)
 }
 
 /// Combines the JSON of each argument.
 pub(crate) fn join(mut values: Vec<Raw>, required: usize) -> serde_json::Result<Raw> {
-    while values.len() > required && values.last().is_some_and(|it| it.get() == "null") {
+    while values.len() > required && values.last().is_some_and(|value| value.get() == "null") {
         values.pop();
     }
+
     Ok(match &values[..] {
         [] => null(),
         [only] if marked(only).is_none() => Raw::clone(only),
@@ -88,18 +89,21 @@ impl<'a> Arguments<'a> {
             None if required >= 2 => serde_json::from_str(json.get()).unwrap_or_default(),
             None => vec![json],
         };
+
         if values.len() < required {
             let reason = format!("invalid arguments: expected a list of {required} values");
             return Err(Failure::permanent(Cause::InvalidValue, reason));
         }
+
         // Ignoring an argument of a newer release could change the meaning of the request.
-        if values.iter().skip(total).any(|it| it.get() != "null") {
+        if values.iter().skip(total).any(|value| value.get() != "null") {
             let reason = format!(
                 "the request has {} arguments, but the handler on this member takes {total}",
                 values.len()
             );
             return Err(Failure::temporary(Cause::UnknownHandler, reason));
         }
+
         Ok(Self { values: values.into_iter(), possible_list, removed_fields: &[] })
     }
 
@@ -111,6 +115,8 @@ impl<'a> Arguments<'a> {
         let json = self.next();
         let possible_list = self.possible_list.take();
         let result = decode_args(json, self.removed_fields);
+
+        // An older release may send all arguments as a plain array, because it requires more of them.
         if is_invalid(&result) && self.unpack(json, possible_list) {
             let first = decode_args(self.next(), self.removed_fields);
             if !is_invalid(&first) {
@@ -127,7 +133,7 @@ impl<'a> Arguments<'a> {
     /// Continues with the elements of `json`, if that is a list of several arguments and of at most `total`.
     fn unpack(&mut self, json: &'a RawValue, total: Option<usize>) -> bool {
         let list: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
-        let is_list = total.is_some_and(|it| (2..=it).contains(&list.len()));
+        let is_list = total.is_some_and(|most| (2..=most).contains(&list.len()));
         if is_list {
             self.values = list.into_iter();
         }
@@ -136,7 +142,7 @@ impl<'a> Arguments<'a> {
 }
 
 fn is_invalid<T>(result: &Result<T, Failure>) -> bool {
-    result.as_ref().is_err_and(|it| it.cause == Cause::InvalidValue)
+    result.as_ref().is_err_and(|failure| failure.cause == Cause::InvalidValue)
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ impl<E: Entity> Context<E> {
 /// Returns the part of an entity's id after its kind.
 pub(crate) fn name_in<'a>(id: &'a ChildId, kind: &str) -> &'a str {
     let id = id.as_str();
-    id.strip_prefix(kind).and_then(|it| it.strip_prefix('/')).unwrap_or(id)
+    id.strip_prefix(kind).and_then(|rest| rest.strip_prefix('/')).unwrap_or(id)
 }
 
 impl<E: Entity> fmt::Debug for Context<E> {

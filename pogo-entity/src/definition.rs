@@ -53,6 +53,7 @@ impl<E: Entity> Kind for Definition<E> {
             Some(json) => json::decode(json).map_err(Failure::invalid_value)?,
             None => E::default(),
         };
+
         let cx = Context { scope, definition: Arc::clone(&self) };
         Ok(Box::new(Decoded { state, cx, definition: self }))
     }

@@ -224,7 +224,7 @@ impl<E: Entity> Child for EntityKind<E> {
     }
 
     fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {
-        let inherited = internal::inherited(&cx).map(|it| it.map(Stored::erase));
+        let inherited = internal::inherited(&cx).map(|stored| stored.map(Stored::erase));
         run::start(Arc::<Definition<E>>::clone(&self.0), internal::with_state(cx), inherited)
     }
 }

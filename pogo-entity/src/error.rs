@@ -208,6 +208,7 @@ impl Failure {
             CallError::OtherKind { .. } | CallError::Illegible { .. } => Cause::InvalidRequest,
             _ => Cause::Unavailable,
         };
+
         Self {
             reason: error.to_string(),
             is_retryable: error.is_retryable(),

@@ -57,7 +57,7 @@ impl NewRequest {
 
     /// Adds the next argument.
     pub fn encode<T: Json>(mut self, value: &T) -> Self {
-        self.values.push(round_trip(value, "the argument", VALUE_BYTES).map(|it| it.0));
+        self.values.push(round_trip(value, "the argument", VALUE_BYTES).map(|(json, _)| json));
         self
     }
 

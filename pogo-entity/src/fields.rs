@@ -27,7 +27,7 @@ pub(crate) struct FieldNotes {
 impl FieldNotes {
     /// Returns the notes for a state without unknown fields.
     pub(crate) fn new(removed: &[&str]) -> Self {
-        Self { removed: removed.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
+        Self { removed: removed.iter().map(|name| (*name).to_owned()).collect(), ..Self::default() }
     }
 
     /// Returns an upper bound on the stored size of the lists.
@@ -37,7 +37,7 @@ impl FieldNotes {
         let list_bytes = |names: &BTreeSet<String>| -> usize {
             16 + names.iter().map(|name| 3 + 6 * name.len()).sum::<usize>()
         };
-        lists.into_iter().filter(|it| !it.is_empty()).map(list_bytes).sum()
+        lists.into_iter().filter(|names| !names.is_empty()).map(list_bytes).sum()
     }
 
     /// Fails if the type lacks a field that the writer knew, and has one that the writer did not know.
@@ -45,11 +45,11 @@ impl FieldNotes {
     /// That is harmless only if both have the same value.
     pub(crate) fn check_for_renaming(&self, unknown: &UnknownFields) -> Result<(), String> {
         let carried = unknown.known_with_names(&self.carried);
-        let missing = unknown.missing().iter().filter(|it| !self.removed.contains(&it.name));
+        let missing = unknown.missing().iter().filter(|field| !self.removed.contains(&field.name));
         let new: Vec<&Field> = missing.chain(&carried).collect();
 
-        for old in unknown.fields().filter(|it| !self.carried.contains(&it.name)) {
-            if let Some(new) = new.iter().find(|it| it.content() != old.content()) {
+        for old in unknown.fields().filter(|field| !self.carried.contains(&field.name)) {
+            if let Some(new) = new.iter().find(|field| field.content() != old.content()) {
                 let old = &old.name;
                 let new = &new.name;
                 // A health message is cut at 256 bytes, and its prefix takes almost half of them.
@@ -69,7 +69,8 @@ impl FieldNotes {
         previous: Option<&Self>,
         changed: &RawValue,
     ) -> Result<Raw, Failure> {
-        let is_expendable = |name: &String| previous.is_none_or(|it| it.expendable.contains(name));
+        let is_expendable =
+            |name: &String| previous.is_none_or(|notes| notes.expendable.contains(name));
         let merged = unknown.put_back(changed.get());
 
         if let Some(name) = merged.lost.iter().find(|name| !is_expendable(name)) {

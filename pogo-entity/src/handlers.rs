@@ -178,6 +178,7 @@ impl<E: Entity> Handlers<E> {
     {
         self.table.add_effect(name, Function::of::<F>());
         self.effect_results.push(TypeId::of::<R>());
+
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
                 let args = decode_args(args, E::REMOVED_FIELDS)?;
@@ -206,6 +207,7 @@ impl<E: Entity> Handlers<E> {
     {
         self.table.add_effect(name, Function::of::<F>());
         self.effect_results.push(TypeId::of::<R>());
+
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
                 let args = decode_args(args, E::REMOVED_FIELDS)?;
@@ -238,6 +240,7 @@ pub(crate) fn report_panic(
 ) -> Failure {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+
     let payload = format!("in the handler {handler:?}: {text}");
     child.spawn(async move { resume_unwind(Box::new(payload)) });
     Failure::permanent(Cause::Panicked, format!("the handler {handler:?} panicked: {text}"))
@@ -263,9 +266,11 @@ pub(crate) fn decode_args<A: Json>(args: &RawValue, removed: &[&str]) -> Result<
 /// Returns an error if that is too large, or if JSON would change it.
 pub fn encode_result<R: Json, X: Json>(result: Result<R, X>) -> Result<Response, Failure> {
     match result {
-        Ok(reply) => round_trip(&reply, "the reply", VALUE_BYTES).map(|it| Response::Ok(it.0)),
+        Ok(reply) => {
+            round_trip(&reply, "the reply", VALUE_BYTES).map(|(json, _)| Response::Ok(json))
+        }
         Err(error) => {
-            round_trip(&error, "the error", VALUE_BYTES).map(|it| Response::Rejected(it.0))
+            round_trip(&error, "the error", VALUE_BYTES).map(|(json, _)| Response::Rejected(json))
         }
     }
 }

@@ -99,6 +99,7 @@ impl Serialize for Entry {
         if let Some(json) = self.json.get() {
             return json.serialize(serializer);
         }
+
         let fields = (self.key, self.request, self.expires, &self.reply);
         let json = to_raw_value(&fields).map_err(Error::custom)?;
         self.json.get_or_init(|| json).serialize(serializer)
@@ -152,9 +153,10 @@ impl Keys {
 
     /// Discards the oldest replies to free `bytes`. Returns `false`, and discards nothing, if they are too small for that.
     pub(crate) fn discard_replies(&mut self, mut bytes: usize) -> bool {
-        if self.entries.iter().map(|it| it.spare_bytes()).sum::<usize>() < bytes {
+        if self.entries.iter().map(|entry| entry.spare_bytes()).sum::<usize>() < bytes {
             return false;
         }
+
         for entry in &mut self.entries {
             let freed = entry.spare_bytes();
             if bytes > 0 && freed > 0 {
@@ -167,12 +169,14 @@ impl Keys {
     }
 
     pub(crate) fn last_expiry(&self) -> Option<Time> {
-        self.entries.back().map(|it| it.expires)
+        self.entries.back().map(|entry| entry.expires)
     }
 
     /// Returns the response to a request whose key has been used, and expires after `time`.
     pub(crate) fn repeat(&self, key: Key, time: Time) -> Option<Response> {
-        let entry = self.entries.iter().find(|it| it.key == key.key && it.expires > time)?;
+        let entry =
+            self.entries.iter().find(|entry| entry.key == key.key && entry.expires > time)?;
+
         Some(if entry.request == key.request {
             Response::Ok(Raw::clone(&entry.reply))
         } else if entry.request == !key.request {
@@ -184,8 +188,11 @@ impl Keys {
 
     /// Postpones the expiry of a key. Returns whether that has changed it.
     pub(crate) fn renew(&mut self, key: Key, expires: Time) -> bool {
-        let index = self.entries.iter().position(|it| it.key == key.key && it.expires < expires);
-        let Some(old) = index.and_then(|it| self.remove(it)) else { return false };
+        let index =
+            self.entries.iter().position(|entry| entry.key == key.key && entry.expires < expires);
+        let Some(old) = index.and_then(|index| self.remove(index)) else { return false };
+
+        // Entries are immutable and sorted by their expiry, so the renewed key is a new entry.
         self.add(Entry::new((old.key, old.request, expires, Raw::clone(&old.reply))));
         true
     }
@@ -193,7 +200,7 @@ impl Keys {
     /// Forgets the keys that have expired by the time `oldest`, and the extended keys that have no room.
     pub(crate) fn expire(&mut self, now: Time, oldest: Time) {
         self.checked_at = now;
-        while self.entries.front().is_some_and(|it| it.expires <= oldest) {
+        while self.entries.front().is_some_and(|entry| entry.expires <= oldest) {
             self.remove(0);
         }
         self.shrink_to(EXTENDED_BYTES);
@@ -205,18 +212,19 @@ impl Keys {
             return;
         }
 
-        for entry in self.entries.iter_mut().take_while(|it| it.expires <= self.checked_at) {
+        for entry in self.entries.iter_mut().take_while(|entry| entry.expires <= self.checked_at) {
             if self.bytes > bytes && entry.spare_bytes() > ENTRY_BYTES {
                 self.bytes -= entry.spare_bytes();
                 *entry = entry.without_reply();
             }
         }
+
         while self.bytes > bytes && self.forget_extended() {}
     }
 
     /// Forgets the oldest extended key. Returns `false` if there is none.
     pub(crate) fn forget_extended(&mut self) -> bool {
-        self.entries.front().is_some_and(|it| it.expires <= self.checked_at)
+        self.entries.front().is_some_and(|entry| entry.expires <= self.checked_at)
             && self.remove(0).is_some()
     }
 
@@ -228,12 +236,12 @@ impl Keys {
     fn add(&mut self, entry: Arc<Entry>) {
         self.bytes += entry.bytes();
         // A clock or the lifetime may have changed, so the newest key need not expire last.
-        let index = self.entries.partition_point(|it| it.expires <= entry.expires);
+        let index = self.entries.partition_point(|other| other.expires <= entry.expires);
         self.entries.insert(index, entry);
     }
 
     fn remove(&mut self, index: usize) -> Option<Arc<Entry>> {
-        self.entries.remove(index).inspect(|it| self.bytes -= it.bytes())
+        self.entries.remove(index).inspect(|entry| self.bytes -= entry.bytes())
     }
 }
 

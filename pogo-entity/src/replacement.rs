@@ -26,9 +26,9 @@ pub(crate) fn dropping(place: Place) -> serde_json::Result<Vec<u8>> {
 }
 
 fn drop_item(current: Option<&[u8]>, place: &[u8]) -> Result<Vec<u8>, String> {
-    let place = serde_json::from_slice(place).map_err(|it| it.to_string())?;
+    let place = serde_json::from_slice(place).map_err(|error| error.to_string())?;
     let mut contents = records_of(current)?;
-    if !contents.drop_item(place, None).map_err(|it| it.reason)? {
+    if !contents.drop_item(place, None).map_err(|failure| failure.reason)? {
         return Err("it has just been delivered or dropped".to_owned());
     }
     encode::<()>(contents)
@@ -39,11 +39,14 @@ pub(crate) fn set<E: Entity>(current: Option<&[u8]>, given: &[u8]) -> Result<Vec
     if let Some(place) = given.strip_prefix(DROP_PREFIX) {
         return drop_item(current, place);
     }
-    let given: &RawValue = serde_json::from_slice(given).map_err(|it| undecodable::<E>(&it))?;
+
+    let given: &RawValue =
+        serde_json::from_slice(given).map_err(|error| undecodable::<E>(&error))?;
     if format_of(given.get().as_bytes()).is_some() {
         return Err("the new state is a whole checkpoint: give only its field `state`".to_owned());
     }
-    let state: E = json::decode(given).map_err(|it| undecodable::<E>(&it))?;
+
+    let state: E = json::decode(given).map_err(|error| undecodable::<E>(&error))?;
     // A misspelt field would otherwise get its default.
     if let Some(field) = json::ignored_field(given, &state, E::REMOVED_FIELDS) {
         return Err(format!(
@@ -51,8 +54,8 @@ pub(crate) fn set<E: Entity>(current: Option<&[u8]>, given: &[u8]) -> Result<Vec
             E::KIND
         ));
     }
-    let (state, _) =
-        round_trip(&state, "the new state", space::STATE_BYTES).map_err(|it| it.reason)?;
+    let (state, _) = round_trip(&state, "the new state", space::STATE_BYTES)
+        .map_err(|failure| failure.reason)?;
 
     let mut contents = records_of(current)?;
     contents.state = Some(state);
@@ -66,7 +69,8 @@ pub(crate) fn restore<E: Entity>(
     earlier: &[u8],
 ) -> Result<Vec<u8>, String> {
     let earlier: Stored<E> =
-        pogo_core::json::decode(earlier).map_err(|it| undecodable::<E>(&it))?;
+        pogo_core::json::decode(earlier).map_err(|error| undecodable::<E>(&error))?;
+
     let mut contents = records_of(current)?;
     contents.state = earlier.contents.state;
     contents.fields = earlier.contents.fields;
@@ -83,6 +87,7 @@ fn format_of(json: &[u8]) -> Option<u32> {
     struct Header {
         entity_format: u32,
     }
+
     // A struct can also be decoded from an array.
     let header = json.starts_with(b"{").then(|| serde_json::from_slice::<Header>(json).ok())??;
     Some(header.entity_format)
@@ -92,16 +97,19 @@ fn format_of(json: &[u8]) -> Option<u32> {
 /// records to keep.
 fn records_of(checkpoint: Option<&[u8]>) -> Result<Contents, String> {
     let Some(checkpoint) = checkpoint else { return Ok(Contents::EMPTY) };
+
     let format = format_of(checkpoint);
     if format > Some(FORMAT_WITH_MESSAGES) {
         return Err("a newer release of Pogo has stored it: upgrade this member".to_owned());
     }
+
     let is_bare = format.is_none()
         && !checkpoint.starts_with(PREFIX.as_bytes())
         && serde_json::from_slice::<&RawValue>(checkpoint).is_ok();
     if is_bare {
         return Ok(Contents::EMPTY);
     }
+
     pogo_core::json::decode(checkpoint).map_err(|error| {
         format!(
             "its checkpoint is damaged, so its keys and messages would be lost: {error}; to accept that, delete it with \
@@ -111,6 +119,6 @@ fn records_of(checkpoint: Option<&[u8]>) -> Result<Contents, String> {
 }
 
 fn encode<E>(mut contents: Contents) -> Result<Vec<u8>, String> {
-    contents.reserve(0).map_err(|it| it.reason)?;
-    serde_json::to_vec(&Stored::<E>::new(contents)).map_err(|it| it.to_string())
+    contents.reserve(0).map_err(|failure| failure.reason)?;
+    serde_json::to_vec(&Stored::<E>::new(contents)).map_err(|error| error.to_string())
 }

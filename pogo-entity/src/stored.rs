@@ -91,6 +91,7 @@ impl Contents {
         if !json.get().starts_with(PREFIX) {
             return Ok(Self { state: Some(json.to_owned().into()), ..Self::EMPTY });
         }
+
         let contents: Self = crate::json::decode(json)?;
         if ![FORMAT, FORMAT_WITH_MESSAGES].contains(&contents.entity_format) {
             return Err(constant_error(
@@ -107,12 +108,13 @@ impl Contents {
         let Some(json) = &self.state else { return Ok(None) };
         let state = crate::json::decode::<E>(json)?;
 
-        let unknown =
-            UnknownFields::of(json.get(), &state).and_then(|it| it.without(E::REMOVED_FIELDS));
+        let unknown = UnknownFields::of(json.get(), &state)
+            .and_then(|fields| fields.without(E::REMOVED_FIELDS));
         if let (Some(notes), Some(unknown)) = (&self.fields, &unknown) {
             let checked = notes.check_for_renaming(unknown);
             checked.map_err(|reason| constant_error::<serde_json::Error>(&reason))?;
         }
+
         Ok(Some((state, unknown)))
     }
 
@@ -137,10 +139,12 @@ impl Contents {
 
     pub(crate) fn expire(&mut self, now: Time, key_lifetime: Duration) {
         let mut oldest = now.before(keys::extension(key_lifetime));
+        // The keys from before a deletion are not extended, so that their replies are removed.
         if self.purge {
             let until = self.purge_until.filter(|_| self.state.is_some());
-            oldest = oldest.max(until.map_or(now, |it| it.min(now)));
+            oldest = oldest.max(until.map_or(now, |expiry| expiry.min(now)));
         }
+
         self.keys.expire(now, oldest);
         self.rejections.expire(now);
         self.tickets.expire(now);
@@ -166,7 +170,7 @@ impl Contents {
         } else if self.purge {
             self.last_expiry()
         } else if self.state.is_none() {
-            self.last_expiry().filter(|it| *it > now())
+            self.last_expiry().filter(|expiry| *expiry > now())
         } else {
             None
         }
@@ -183,15 +187,15 @@ impl Contents {
     }
 
     pub(crate) fn state_bytes(&self) -> usize {
-        self.state.as_ref().map_or(0, |it| it.get().len())
+        self.state.as_ref().map_or(0, |json| json.get().len())
     }
 
     pub(crate) fn ticket_bytes(&self) -> usize {
-        self.tickets.bytes(|it| it.get().len())
+        self.tickets.bytes(|reply| reply.get().len())
     }
 
     pub(crate) fn inbox_bytes(&self) -> usize {
-        self.inbox.bytes(|it| it.get().len() + 1)
+        self.inbox.bytes(|result| result.get().len() + 1)
     }
 
     /// Returns an upper bound on the size of everything except the state.
@@ -214,6 +218,7 @@ impl Contents {
         if needed <= space::TOTAL_BYTES {
             return Ok(());
         }
+
         self.keys.shrink_to(self.keys.bytes().saturating_sub(needed - space::TOTAL_BYTES));
 
         let records = self.record_bytes() + added;
@@ -221,6 +226,7 @@ impl Contents {
         if excess == 0 || self.keys.discard_replies(excess) {
             return Ok(());
         }
+
         let reason = format!(
             "a state of {state_bytes} bytes does not fit beside {records} bytes of keys, tickets and messages: retry once those have expired or been delivered"
         );
@@ -291,7 +297,7 @@ impl<'de, E: Entity> Deserialize<'de> for Stored<E> {
 
         let unknown = decoded.and_then(|(_, unknown)| unknown);
         let fields = unknown.iter().flat_map(UnknownFields::fields);
-        let unknown_fields = fields.map(|it| it.name.clone()).collect();
+        let unknown_fields = fields.map(|field| field.name.clone()).collect();
         Ok(Self { is_bare, unknown_fields, ..Self::new(contents) })
     }
 }

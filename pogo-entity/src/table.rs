@@ -41,7 +41,10 @@ impl Handler {
     }
 
     pub(crate) fn arguments<'a>(&self, json: &'a RawValue) -> Result<Arguments<'a>, Failure> {
-        self.parameters.map_or_else(|| Ok(Arguments::single(json)), |it| Arguments::split(json, it))
+        self.parameters.map_or_else(
+            || Ok(Arguments::single(json)),
+            |parameters| Arguments::split(json, parameters),
+        )
     }
 
     /// Decodes the arguments, runs the handler and encodes its result.
@@ -79,23 +82,23 @@ impl Table {
     }
 
     pub(crate) fn handler(&self, name: &str) -> Option<&Handler> {
-        self.handlers.iter().find(|it| it.name == name)
+        self.handlers.iter().find(|handler| handler.name == name)
     }
 
     /// Like [`handler`](Self::handler), and also returns the index under which a turn is counted.
     pub(crate) fn find(&self, name: &str) -> (HandlerIndex, Option<&Handler>) {
         let found = self.handler(name);
-        (found.map_or(HandlerIndex::UNKNOWN, |it| HandlerIndex::listed(it.index)), found)
+        (found.map_or(HandlerIndex::UNKNOWN, |handler| HandlerIndex::listed(handler.index)), found)
     }
 
     /// Returns the position of an effect's code in [`Handlers`](crate::Handlers).
     pub(crate) fn effect(&self, name: &str) -> Option<usize> {
-        self.effects.iter().position(|it| it.0 == name)
+        self.effects.iter().position(|(listed, _)| *listed == name)
     }
 
     /// Returns the names under which turns and effects are counted.
     pub(crate) fn labels(&self) -> Vec<&'static str> {
-        self.functions().map(|it| it.0).collect()
+        self.functions().map(|(name, _)| name).collect()
     }
 
     /// Returns the index under which the attempts of the effect at `index` are counted.
@@ -105,7 +108,8 @@ impl Table {
 
     /// Returns the name of a handler or an effect.
     pub(crate) fn name_of(&self, function: Function) -> Result<&'static str, Failure> {
-        self.functions().find(|it| it.1 == function.id).map(|it| it.0).ok_or_else(|| {
+        let found = self.functions().find(|(_, id)| *id == function.id);
+        found.map(|(name, _)| name).ok_or_else(|| {
             let reason = format!(
                 "`{}` is not listed in `Entity::handlers`, or in the block with the attribute",
                 function.path
@@ -117,18 +121,19 @@ impl Table {
     /// Returns a name that two different functions have.
     pub(crate) fn duplicate(&self) -> Option<&'static str> {
         let is_shared =
-            |name, function| self.functions().any(|it| it.0 == name && it.1 != function);
-        self.functions().find(|it| is_shared(it.0, it.1)).map(|it| it.0)
+            |name, function| self.functions().any(|(listed, id)| listed == name && id != function);
+        self.functions().find(|&(name, function)| is_shared(name, function)).map(|(name, _)| name)
     }
 
     fn functions(&self) -> impl Iterator<Item = (&'static str, TypeId)> {
-        self.handlers.iter().map(|it| (it.name, it.function)).chain(self.effects.iter().copied())
+        let handlers = self.handlers.iter().map(|handler| (handler.name, handler.function));
+        handlers.chain(self.effects.iter().copied())
     }
 }
 
 /// Lists the names of the handlers.
 impl fmt::Debug for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.handlers.iter().map(|it| it.name)).finish()
+        f.debug_list().entries(self.handlers.iter().map(|handler| handler.name)).finish()
     }
 }

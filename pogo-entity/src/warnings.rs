@@ -55,7 +55,7 @@ impl Warnings {
 fn pass_limit(last: &Mutex<Option<Time>>, now: Time) -> bool {
     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
     // If the clock is set back, the next warning is not delayed.
-    let is_due = last.is_none_or(|it| now < it || now.since(it) >= INTERVAL);
+    let is_due = last.is_none_or(|logged_at| now < logged_at || now.since(logged_at) >= INTERVAL);
     if is_due {
         *last = Some(now);
     }

@@ -29,10 +29,10 @@ impl Digest {
     /// This is the finalizer of SplitMix, so the result is never a linear function of its input.
     #[inline]
     const fn mix(self, number: u64) -> Self {
-        let mut it = (self.0.rotate_left(23) ^ number).wrapping_add(0x9e37_79b9_7f4a_7c15);
-        it = (it ^ (it >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        it = (it ^ (it >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        Self(it ^ (it >> 31))
+        let mut bits = (self.0.rotate_left(23) ^ number).wrapping_add(0x9e37_79b9_7f4a_7c15);
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        Self(bits ^ (bits >> 31))
     }
 
     const fn tag(self, tag: Tag) -> Self {

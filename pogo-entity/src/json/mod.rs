@@ -35,6 +35,7 @@ pub(crate) fn round_trip<T: Json>(value: &T, what: &str, max: usize) -> Result<(
         Ok(copy) => copy,
         Err(error) => return Err(unreadable(what, &error)),
     };
+
     compare(&|| digest(value), digest(&copy), what)?;
     Ok((json, copy))
 }
@@ -42,7 +43,7 @@ pub(crate) fn round_trip<T: Json>(value: &T, what: &str, max: usize) -> Result<(
 // The following functions are not generic, so that they are compiled only once.
 
 fn limit(json: serde_json::Result<Box<RawValue>>, what: &str, max: usize) -> Result<Raw, Failure> {
-    let json = json.map_err(|it| unwritable(what, &it))?;
+    let json = json.map_err(|error| unwritable(what, &error))?;
     let len = json.get().len();
     if len > max {
         return Err(Failure::too_large(what, len, max));
@@ -57,10 +58,12 @@ fn compare(
 ) -> Result<(), Failure> {
     let unwritable = |error| unwritable(what, &error);
     let expected = original().map_err(unwritable)?;
+
     // A value that serializes differently each time, such as one with a random nonce, cannot be compared.
     if copy.map_err(unwritable)? == expected || original().map_err(unwritable)? != expected {
         return Ok(());
     }
+
     let reason = format!(
         "{what} would change in JSON: look for `Some(None)`, `Some(())`, an optional NaN or infinity, integer keys inside a \
          flattened field, or an untagged variant that an earlier one also matches"
@@ -81,15 +84,18 @@ fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
 pub(crate) fn canonical(json: &RawValue) -> serde_json::Result<String> {
     // This also limits the depth of the recursion below.
     let mut value: Value = serde_json::from_str(json.get())?;
+
     // `Value` rounds integers beyond 64 bits, which have at least 19 digits.
-    if json.get().split(|it: char| !it.is_ascii_digit()).all(|digits| digits.len() < 19) {
+    let mut digit_runs = json.get().split(|character: char| !character.is_ascii_digit());
+    if digit_runs.all(|digits| digits.len() < 19) {
         value.sort_all_objects();
         return Ok(value.to_string());
     }
-    let exact = |it| RawValue::from_string(canonical(it)?);
+
+    let exact = |part| RawValue::from_string(canonical(part)?);
     if value.is_object() {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json.get())?;
-        let fields = fields.into_iter().map(|(name, it)| Ok((name, exact(it)?)));
+        let fields = fields.into_iter().map(|(name, field)| Ok((name, exact(field)?)));
         serde_json::to_string(&fields.collect::<serde_json::Result<BTreeMap<_, _>>>()?)
     } else if value.is_array() {
         let elements: Vec<&RawValue> = serde_json::from_str(json.get())?;
@@ -106,5 +112,5 @@ pub(crate) fn ignored_field<T: Json>(
     removed: &[&str],
 ) -> Option<String> {
     let unknown = UnknownFields::of(json.get(), value)?.without(removed)?;
-    unknown.fields().find(|it| !it.is_null()).map(|it| it.name.clone())
+    unknown.fields().find(|field| !field.is_null()).map(|field| field.name.clone())
 }

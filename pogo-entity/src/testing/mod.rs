@@ -231,11 +231,12 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
             supervisor: self.supervisor().clone(),
             age: now.since(item.since.unwrap_or(now)),
         };
+
         let kind = &self.cx.definition;
         let index = kind.table().effect(&item.name).filter(|_| to.runs_effect());
-        let attempt = index.and_then(|it| kind.run_effect(it, &item.args, cx));
+        let attempt = index.and_then(|index| kind.run_effect(index, &item.args, cx));
         let result = attempt.ok_or("the item is not an effect of this kind")?.await;
-        Ok(json::decode(&result.map_err(|it| it.reason)?)?)
+        Ok(json::decode(&result.map_err(|failure| failure.reason)?)?)
     }
 
     /// Runs the [result handler](crate::Outgoing::then) of an item, with its value and with `result`.
@@ -258,9 +259,11 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
         let kind = Arc::clone(&self.cx.definition);
         let handler = kind.table().handler(&then.name).ok_or("the item is of another kind")?;
         let code = kind.handlers.methods.get(handler.index).ok_or("the handler has no code")?;
-        let (result, _) = round_trip(&result, "the result", VALUE_BYTES).map_err(|it| it.reason)?;
+
+        let (result, _) =
+            round_trip(&result, "the result", VALUE_BYTES).map_err(|failure| failure.reason)?;
         let args = then.arguments(&result, handler.parameters())?;
-        let arguments = handler.arguments(&args).map_err(|it| it.reason)?;
+        let arguments = handler.arguments(&args).map_err(|failure| failure.reason)?;
 
         let turn = TestTurn::begin_mut(state, &mut self.cx);
         let response = code(state, arguments.ignoring(E::REMOVED_FIELDS), &mut self.cx).await;
@@ -273,7 +276,7 @@ impl<E: Entity, X: From<ChildError>> TestContext<E, X> {
         if let Some(turn) = turn {
             turn.end_mut(state, &mut self.cx, failure.is_some());
         }
-        failure.map_or(Ok(()), |it| Err(it.reason.into()))
+        failure.map_or(Ok(()), |failure| Err(failure.reason.into()))
     }
 }
 
@@ -334,7 +337,7 @@ impl<X> OutboxItem<X> {
         &self,
         call: impl IntoMessage<'a, T, R, Rejection>,
     ) -> bool {
-        let json = |it: &RawValue| canonical(it).unwrap_or_else(|_| it.get().to_owned());
+        let json = |args: &RawValue| canonical(args).unwrap_or_else(|_| args.get().to_owned());
         call.into().raw.into_message().is_ok_and(|(to, item)| {
             matches!(to, Target::Entity { id, .. } if Some(&id) == self.receiver())
                 && item.name == self.item.name
@@ -365,6 +368,7 @@ fn stopped_supervisor() -> Result<Supervisor<()>, ChildError> {
         Ok(current) => current,
         Err(_) => Builder::new_current_thread().enable_time().build()?.handle().clone(),
     };
+
     let runner = ChildRunner::new(ChildKinds::default(), runtime);
     let (_, driver) = runner.with_supervisor(|_| Box::pin(pending()));
     Ok(driver.supervisor())
