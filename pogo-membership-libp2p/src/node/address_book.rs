@@ -45,23 +45,27 @@ impl AddressBook {
     /// Verifies and stores an address record if it is newer than the known one.
     pub(super) fn learn(&mut self, address_record: AddressRecord) -> MergeResult {
         let known = self.places.get(&address_record.peer);
-        if known.is_some_and(|it| {
-            it.version >= address_record.version
+        if known.is_some_and(|stored| {
+            stored.version >= address_record.version
                 || pogo_core::mutant::is_mutated("first place stays")
         }) {
             return MergeResult::Known;
         }
+
         if !address_record.is_genuine() {
             return MergeResult::Forged;
         }
+
         if known.is_none() && self.places.len() >= MAX_ENTRIES {
-            let oldest = self.places.values().min_by_key(|it| it.version).map(|it| it.peer);
-            if let Some(peer) = oldest {
+            // Versions are wall-clock times, so they also order the records of different peers.
+            let oldest = self.places.values().min_by_key(|record| record.version);
+            if let Some(peer) = oldest.map(|record| record.peer) {
                 self.places.remove(&peer);
                 self.met.remove(&peer);
                 self.over_quic.remove(&peer);
             }
         }
+
         self.places.insert(address_record.peer, address_record);
         MergeResult::New
     }
@@ -73,9 +77,11 @@ impl AddressBook {
         is_linked: impl Fn(Identity) -> bool,
     ) -> Vec<AddressRecord> {
         let (linked, mut others): (Vec<_>, Vec<_>) =
-            self.places.values().partition(|it| is_linked(it.peer));
-        others.sort_unstable_by_key(|it| Reverse(it.version));
+            self.places.values().partition(|record| is_linked(record.peer));
+
+        others.sort_unstable_by_key(|record| Reverse(record.version));
         others.truncate(MAX_UNCONNECTED_SHARED);
+
         linked.into_iter().chain(others).cloned().collect()
     }
 
@@ -113,19 +119,23 @@ impl AddressBook {
     /// Returns the direct addresses whose IP matches the last connection to `peer`. Only a refusal
     /// there proves that it exited; other addresses may lead to a router or an unrelated machine.
     pub(super) fn observed_addresses(&self, peer: Identity) -> Vec<Multiaddr> {
-        let Some(met) = self.met.get(&peer) else { return Vec::new() };
+        let Some(last_ip) = self.met.get(&peer) else { return Vec::new() };
+
         let (direct, _) = self.addrs(peer);
         let is_any = pogo_core::mutant::is_mutated("any address proves a death");
-        direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*met)).collect()
+        direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*last_ip)).collect()
     }
 
     /// Returns the direct address that is most likely to reach `peer`: preferably one with the IP
     /// and the transport of the last connection.
     pub(super) fn best_direct_address(&self, peer: Identity) -> Option<Multiaddr> {
-        let met = self.met.get(&peer).copied();
+        let last_ip = self.met.get(&peer).copied();
         let used_quic = self.last_used_quic(peer);
+
         let (direct, _) = self.addrs(peer);
-        direct.into_iter().min_by_key(|addr| (addr.ip_addr() != met, is_quic(addr) != used_quic))
+        direct
+            .into_iter()
+            .min_by_key(|addr| (addr.ip_addr() != last_ip, is_quic(addr) != used_quic))
     }
 }
 

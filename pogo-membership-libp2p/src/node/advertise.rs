@@ -68,17 +68,19 @@ impl Node {
     /// Returns the addresses to advertise. If there are too many for one record, omits the direct
     /// addresses that are least likely to work.
     fn addresses(&self) -> Vec<Multiaddr> {
-        let own = self.swarm.listeners().filter(|addr| !is_relayed(addr));
+        let listeners = self.swarm.listeners().filter(|addr| !is_relayed(addr));
         let direct: BTreeSet<Multiaddr> = if self.places.advertised.is_empty() {
-            let all = own.chain(&self.places.seen);
-            let all: Vec<&Multiaddr> = all.filter(|addr| is_reachable(addr)).collect();
-            let is_local = all.iter().all(|addr| is_loopback(addr));
-            all.into_iter().filter(|addr| is_local || !is_loopback(addr)).cloned().collect()
+            let detected = listeners.chain(&self.places.seen);
+            let reachable: Vec<&Multiaddr> = detected.filter(|addr| is_reachable(addr)).collect();
+            let is_local = reachable.iter().all(|addr| is_loopback(addr));
+            reachable.into_iter().filter(|addr| is_local || !is_loopback(addr)).cloned().collect()
         } else {
             self.places.advertised.iter().cloned().collect()
         };
+
         let relayed: Vec<Multiaddr> =
             self.relays.addresses().take(MAX_ENTRIES / 2).cloned().collect();
+
         let mut addresses = Vec::from_iter(direct);
         addresses.sort_by_key(|addr| rank(addr, &self.places.seen));
         addresses.truncate(MAX_ENTRIES - relayed.len());
@@ -92,18 +94,19 @@ impl Node {
         if *self.places.published.borrow() == addresses {
             return;
         }
+
         if self.places.serves {
+            let best = addresses.iter().take(RESERVATION_ADDRESSES);
             // libp2p lists the most recently added address first.
-            for addr in
-                addresses.iter().take(RESERVATION_ADDRESSES).rev().filter(|addr| !is_relayed(addr))
-            {
+            for addr in best.rev().filter(|addr| !is_relayed(addr)) {
                 self.swarm.add_external_address(addr.clone());
             }
         }
+
         let now = SystemClock::start_now().now().wall.as_millis();
-        let last = self.places.mine.as_ref().map_or(0, |it| it.version);
+        let last_version = self.places.mine.as_ref().map_or(0, |record| record.version);
         self.places.published.send_replace(addresses);
-        self.publish_record(now.max(last + 1));
+        self.publish_record(now.max(last_version + 1));
     }
 
     /// Republishes with a higher version if a peer holds a newer record for this member. That
@@ -121,6 +124,7 @@ impl Node {
         let address_record =
             AddressRecord::new(self.keypair(), self.me, version, &self.places.published.borrow());
         tracing::debug!(target: LOG, addresses = ?*self.places.published.borrow(), "advertising addresses");
+
         self.places.mine.clone_from(&address_record);
         self.forward_records(address_record.as_slice(), None);
     }
@@ -128,28 +132,31 @@ impl Node {
     /// Sends address records over a new link, and the record of its `peer` over the other links.
     pub(super) fn send_address_book(&mut self, link: LinkId, peer: Identity) {
         self.forward_records(self.book.possibly_unshared(peer).as_slice(), Some(link));
-        let others = self.book.records_to_share(|it| self.is_linked(it));
-        let all: Vec<AddressRecord> = self.places.mine.clone().into_iter().chain(others).collect();
-        for places in all.chunks(AT_ONCE) {
-            self.send_records(link, places);
+
+        let others = self.book.records_to_share(|other| self.is_linked(other));
+        let records: Vec<AddressRecord> =
+            self.places.mine.clone().into_iter().chain(others).collect();
+        for batch in records.chunks(AT_ONCE) {
+            self.send_records(link, batch);
         }
     }
 
     /// Forwards address records on every link except `from`.
-    pub(super) fn forward_records(&mut self, places: &[AddressRecord], from: Option<LinkId>) {
-        if places.is_empty() {
+    pub(super) fn forward_records(&mut self, records: &[AddressRecord], from: Option<LinkId>) {
+        if records.is_empty() {
             return;
         }
+
         let others: Vec<LinkId> =
             self.links.keys().copied().filter(|link| Some(*link) != from).collect();
         for link in others {
-            self.send_records(link, places);
+            self.send_records(link, records);
         }
     }
 
-    fn send_records(&mut self, link: LinkId, places: &[AddressRecord]) {
+    fn send_records(&mut self, link: LinkId, records: &[AddressRecord]) {
         let Some(open) = self.links.get_mut(&link) else { return };
-        if open.link.queue(|_, out| wire::places(places, out)).is_err() {
+        if open.link.queue(|_, out| wire::places(records, out)).is_err() {
             self.on_link_failed(link);
         }
     }
@@ -157,10 +164,13 @@ impl Node {
     /// Warns if a non-local address responds with this member's peer id, which suggests a copied
     /// key.
     pub(super) fn warn_of_duplicate_key(&mut self, addr: &Multiaddr) {
-        let own =
-            self.swarm.listeners().filter(|it| !is_relayed(it)).chain(&self.places.advertised);
-        let here: BTreeSet<IpAddr> = own.filter_map(Multiaddr::ip_addr).collect();
-        if addr.ip_addr().is_some_and(|ip| !here.contains(&ip) && self.places.duplicates.insert(ip))
+        let listeners = self.swarm.listeners().filter(|listener| !is_relayed(listener));
+        let own_addrs = listeners.chain(&self.places.advertised);
+        let own_ips: BTreeSet<IpAddr> = own_addrs.filter_map(Multiaddr::ip_addr).collect();
+
+        if addr
+            .ip_addr()
+            .is_some_and(|ip| !own_ips.contains(&ip) && self.places.duplicates.insert(ip))
         {
             tracing::warn!(
                 target: LOG,
@@ -176,7 +186,7 @@ impl Node {
 /// then public ones, then private ones. 172.16.0.0/12 is last, because Docker's bridges use it.
 fn rank(addr: &Multiaddr, seen: &BTreeSet<Multiaddr>) -> u8 {
     match addr.ip_addr() {
-        ip if seen.iter().any(|it| it.ip_addr() == ip) => 0,
+        ip if seen.iter().any(|observed| observed.ip_addr() == ip) => 0,
         Some(IpAddr::V4(ip)) if ip.is_private() => 2 + u8::from(matches!(ip.octets(), [172, ..])),
         Some(IpAddr::V6(ip)) if ip.is_unique_local() => 2,
         Some(_) | None => 1,

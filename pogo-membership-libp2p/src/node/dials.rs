@@ -88,48 +88,51 @@ impl Dials {
         peer: Identity,
     ) -> Option<Target<Identity>> {
         let number = self.by_connection.remove(&connection)?;
-        let attempt = self.all.get_mut(&number)?;
-        attempt.open.remove(&connection);
-        if matches!(attempt.target, Some(Target::Seed(_))) && !attempt.is_done() {
-            attempt.answered = true;
+        let dial = self.all.get_mut(&number)?;
+        dial.open.remove(&connection);
+
+        // A seed can lead to several peers, so its result must also cover the other attempts.
+        if matches!(dial.target, Some(Target::Seed(_))) && !dial.is_done() {
+            dial.answered = true;
             return Some(Target::Peer(peer));
         }
-        let attempt = self.all.remove(&number)?;
-        for connection in &attempt.open {
+
+        let dial = self.all.remove(&number)?;
+        for connection in &dial.open {
             self.by_connection.remove(connection);
         }
-        attempt.target
+        dial.target
     }
 
     /// Makes a dial wait for an existing connection that is still in its handshake.
     fn wait_for(&mut self, number: u64, connection: ConnectionId) {
-        if let (Some(attempt), Entry::Vacant(address_record)) =
+        if let (Some(dial), Entry::Vacant(entry)) =
             (self.all.get_mut(&number), self.by_connection.entry(connection))
         {
-            address_record.insert(number);
-            attempt.open.insert(connection);
+            entry.insert(number);
+            dial.open.insert(connection);
         }
     }
 
     /// Records that the dial's peers are already connected.
     pub(super) fn note_answered(&mut self, number: u64) {
-        if let Some(attempt) = self.all.get_mut(&number) {
-            attempt.answered = true;
+        if let Some(dial) = self.all.get_mut(&number) {
+            dial.answered = true;
         }
     }
 
     /// Records that the dial found only this member.
     pub(super) fn note_self(&mut self, number: u64) {
-        if let Some(attempt) = self.all.get_mut(&number) {
-            attempt.is_self = true;
+        if let Some(dial) = self.all.get_mut(&number) {
+            dial.is_self = true;
         }
     }
 
     fn attempt(&mut self, connection: ConnectionId) -> Option<(u64, &mut Dial)> {
         let number = self.by_connection.remove(&connection)?;
-        let attempt = self.all.get_mut(&number)?;
-        attempt.open.remove(&connection);
-        Some((number, attempt))
+        let dial = self.all.get_mut(&number)?;
+        dial.open.remove(&connection);
+        Some((number, dial))
     }
 }
 
@@ -164,14 +167,16 @@ impl Node {
         let (direct, relayed) = self.book.addrs(peer);
         let needs_quic =
             relayed.is_empty() && (self.book.last_used_quic(peer) || direct.iter().all(is_quic));
+
         let is_quic_due =
             self.dials.last_quic_redial.is_none_or(|at| at.elapsed() >= QUIC_REDIAL_INTERVAL);
         if is_quic_due && !needs_quic {
             self.dials.last_quic_redial = Some(Instant::now());
         }
+
         let number = self.dials.begin(Some(Target::Peer(peer)));
-        if let Some(attempt) = self.dials.all.get_mut(&number) {
-            attempt.is_probed = true;
+        if let Some(dial) = self.dials.all.get_mut(&number) {
+            dial.is_probed = true;
         }
         self.dial_advertised(number, peer, needs_quic || is_quic_due);
     }
@@ -180,29 +185,38 @@ impl Node {
         let (direct, relayed) = self.book.addrs(peer);
         let direct = direct.into_iter().filter(|addr| with_quic || !is_quic(addr));
         let (quic, tcp): (Vec<_>, Vec<_>) = direct.partition(is_quic);
+
+        // A QUIC dial of a closed port only times out.
         if tcp.is_empty() && !quic.is_empty() {
             self.probe_ports(number, peer);
         }
+
         if !relayed.is_empty() {
             self.schedule(HEAD_START, TaskEvent::TryFallbacks(number));
         }
-        if let Some(attempt) = self.dials.all.get_mut(&number) {
-            attempt.others = [tcp, quic, relayed].into_iter().filter(|it| !it.is_empty()).collect();
+        if let Some(dial) = self.dials.all.get_mut(&number) {
+            dial.others =
+                [tcp, quic, relayed].into_iter().filter(|group| !group.is_empty()).collect();
         }
+
         // The peer may have connected to us first.
-        let begun =
-            self.connections.iter().find(|(_, it)| it.is_new && !it.is_stalled && it.peer == peer);
-        if let Some(connection) = begun.map(|(connection, _)| *connection) {
+        let handshaking = self
+            .connections
+            .iter()
+            .find(|(_, remote)| remote.is_new && !remote.is_stalled && remote.peer == peer);
+        if let Some(connection) = handshaking.map(|(connection, _)| *connection) {
             self.dials.wait_for(number, connection);
         }
+
         self.advance_dial(number);
     }
 
     /// Dials all remaining fallback addresses concurrently.
     pub(super) fn try_fallbacks(&mut self, number: u64) {
-        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
-        let Some(Target::Peer(peer)) = attempt.target else { return };
-        for addrs in std::mem::take(&mut attempt.others) {
+        let Some(dial) = self.dials.all.get_mut(&number) else { return };
+        let Some(Target::Peer(peer)) = dial.target else { return };
+
+        for addrs in std::mem::take(&mut dial.others) {
             self.try_peer(number, peer, addrs);
         }
         self.advance_dial(number);
@@ -211,6 +225,7 @@ impl Node {
     /// Dials the given addresses of `peer` concurrently.
     pub(super) fn try_peer(&mut self, number: u64, peer: Identity, addrs: Vec<Multiaddr>) {
         let opts = DialOpts::peer_id(peer.node()).condition(PeerCondition::Always);
+
         // TCP needs a new source port, because a stalled connection may still occupy the old one.
         // For QUIC, a new port would be a new endpoint with megabytes of buffers.
         let opts = if addrs.iter().all(is_quic) {
@@ -218,19 +233,22 @@ impl Node {
         } else {
             opts.addresses(addrs).allocate_new_port()
         };
+
         self.try_dial(number, opts.build());
     }
 
     /// Dials addresses whose peer ids are unknown.
     pub(super) fn dial_addresses(&mut self, number: u64, addrs: Vec<Multiaddr>) {
-        let linked: BTreeSet<&Multiaddr> = self.connections.values().map(|it| &it.addr).collect();
-        let (known, addrs): (Vec<_>, Vec<_>) =
-            addrs.into_iter().partition(|it| linked.contains(it));
-        if let Some(attempt) = self.dials.all.get_mut(&number) {
-            attempt.answered |= !known.is_empty();
+        let in_use: BTreeSet<&Multiaddr> =
+            self.connections.values().map(|remote| &remote.addr).collect();
+        let (connected, unconnected): (Vec<_>, Vec<_>) =
+            addrs.into_iter().partition(|addr| in_use.contains(addr));
+        if let Some(dial) = self.dials.all.get_mut(&number) {
+            dial.answered |= !connected.is_empty();
         }
-        for multiaddr in addrs {
-            self.try_dial(number, DialOpts::unknown_peer_id().address(multiaddr).build());
+
+        for addr in unconnected {
+            self.try_dial(number, DialOpts::unknown_peer_id().address(addr).build());
         }
         self.advance_dial(number);
     }
@@ -242,11 +260,13 @@ impl Node {
             let error = DialError::Rejected(format!("{address:?} is not a multiaddress"));
             return self.inputs.push_back(Input::DialFailed { target, error });
         };
+
         let number = self.dials.begin(Some(target));
-        if let Some(attempt) = self.dials.all.get_mut(&number) {
-            attempt.saved = Some(addr.clone());
-            attempt.is_probed = is_quic(&addr);
+        if let Some(dial) = self.dials.all.get_mut(&number) {
+            dial.saved = Some(addr.clone());
+            dial.is_probed = is_quic(&addr);
         }
+
         let opts = DialOpts::unknown_peer_id().address(addr.clone());
         if is_quic(&addr) {
             // A QUIC dial of a closed port only times out.
@@ -256,14 +276,16 @@ impl Node {
             // A seed dial of the same address may be using the listen port.
             self.try_dial(number, opts.allocate_new_port().build());
         }
+
         self.advance_dial(number);
     }
 
     fn try_dial(&mut self, number: u64, opts: DialOpts) {
         let connection = opts.connection_id();
-        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
-        attempt.open.insert(connection);
+        let Some(dial) = self.dials.all.get_mut(&number) else { return };
+        dial.open.insert(connection);
         self.dials.by_connection.insert(connection, number);
+
         if let Err(error) = self.swarm.dial(opts) {
             self.note_miss(connection, &error);
         }
@@ -278,16 +300,18 @@ impl Node {
     }
 
     fn note_miss(&mut self, connection: ConnectionId, error: &SwarmError) -> Option<u64> {
-        let (number, attempt) = self.dials.attempt(connection)?;
+        let (number, dial) = self.dials.attempt(connection)?;
+
         // The swarm filters out its own addresses, so a self-dial can fail with `NoAddresses`.
         let is_self = matches!(error, SwarmError::LocalPeerId { .. } | SwarmError::NoAddresses);
-        if is_self && matches!(attempt.target, Some(Target::Seed(_))) {
-            attempt.is_self = true;
+        if is_self && matches!(dial.target, Some(Target::Seed(_))) {
+            dial.is_self = true;
         } else if is_other_user(error) {
-            attempt.miss(DialError::Rejected(why(error)));
+            dial.miss(DialError::Rejected(why(error)));
         } else {
-            attempt.miss(DialError::Unreachable(why(error)));
+            dial.miss(DialError::Unreachable(why(error)));
         }
+
         if let SwarmError::LocalPeerId { address } = error {
             self.warn_of_duplicate_key(address);
         }
@@ -297,43 +321,54 @@ impl Node {
     /// Handles a connection that closed or failed its handshake.
     pub(super) fn on_no_link(&mut self, connection: ConnectionId, error: DialError) {
         self.on_relay_handshake_failed(connection, &error);
-        let Some((number, attempt)) = self.dials.attempt(connection) else { return };
-        let is_nearby = attempt.saved.is_none()
-            && matches!(attempt.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
-        if let (DialError::Rejected(why), true) = (&error, is_nearby) {
+        let Some((number, dial)) = self.dials.attempt(connection) else { return };
+
+        // The seed index after the bootstrap peers represents mDNS.
+        let is_discovered = dial.saved.is_none()
+            && matches!(dial.target, Some(Target::Seed(seed)) if seed >= self.bootstrap.len());
+        if let (DialError::Rejected(why), true) = (&error, is_discovered) {
             // Other clusters may share the local network, and must not make this join fail.
             tracing::warn!(target: LOG, %why, "ignoring a peer found by mDNS: the handshake was rejected");
-            attempt.is_self = true;
+            dial.is_self = true;
         } else {
-            attempt.miss(error);
+            dial.miss(error);
         }
+
         self.advance_dial(number);
     }
 
     /// Handles a failed DNS lookup.
     pub(super) fn on_lookup_failed(&mut self, number: u64, error: DialError) {
-        if let Some(attempt) = self.dials.all.get_mut(&number) {
-            attempt.miss(error);
+        if let Some(dial) = self.dials.all.get_mut(&number) {
+            dial.miss(error);
             self.advance_dial(number);
         }
     }
 
     /// Times out the dial's pending attempts. One that connects later still becomes a link.
     pub(super) fn on_dial_timeout(&mut self, number: u64) {
-        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
-        let connections = &self.connections;
-        let late: Vec<ConnectionId> =
-            attempt.open.iter().filter(|it| !connections.contains_key(it)).copied().collect();
+        let Some(dial) = self.dials.all.get_mut(&number) else { return };
+
+        // An established connection is in its handshake, which has its own timeouts.
+        let established = &self.connections;
+        let late: Vec<ConnectionId> = dial
+            .open
+            .iter()
+            .filter(|attempt| !established.contains_key(attempt))
+            .copied()
+            .collect();
         for connection in &late {
-            attempt.open.remove(connection);
+            dial.open.remove(connection);
             self.dials.by_connection.remove(connection);
         }
+
         if !late.is_empty() {
             // A probe of a former peer would only time out too.
-            attempt.is_probed |= attempt.saved.is_some();
+            dial.is_probed |= dial.saved.is_some();
             let within = self.dial_timeout.as_millis();
-            attempt.miss(DialError::Unreachable(format!("no answer within {within} ms")));
+            dial.miss(DialError::Unreachable(format!("no answer within {within} ms")));
         }
+
         self.advance_dial(number);
     }
 
@@ -341,43 +376,52 @@ impl Node {
     /// retries without waiting for the handshake timeout. The handshake may still complete and
     /// become a link.
     pub(super) fn on_stalled(&mut self, connection: ConnectionId) {
-        let Some(there) = self.connections.get_mut(&connection).filter(|it| it.is_new) else {
+        let Some(remote) = self.connections.get_mut(&connection).filter(|remote| remote.is_new)
+        else {
             return;
         };
-        there.is_stalled = true;
-        let attempt =
-            self.dials.by_connection.get(&connection).and_then(|it| self.dials.all.get(it));
-        if attempt.is_some_and(|it| matches!(it.target, Some(Target::Peer(_)))) {
-            let why = format!("{}: the handshake stalled", there.addr);
+        remote.is_stalled = true;
+
+        let number = self.dials.by_connection.get(&connection);
+        let dial = number.and_then(|number| self.dials.all.get(number));
+        if dial.is_some_and(|dial| matches!(dial.target, Some(Target::Peer(_)))) {
+            let why = format!("{}: the handshake stalled", remote.addr);
             self.on_no_link(connection, DialError::Unreachable(why));
         }
     }
 
     /// Tries the next fallback addresses, or reports the dial's result to the engine.
     pub(super) fn advance_dial(&mut self, number: u64) {
-        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
-        if !attempt.open.is_empty() {
+        let Some(dial) = self.dials.all.get_mut(&number) else { return };
+        if !dial.open.is_empty() {
             return;
         }
-        if let Some(Target::Peer(peer)) = attempt.target {
+
+        if let Some(Target::Peer(peer)) = dial.target {
             // The peer with the lower id dials first, which can be slow if many peers join at once.
             let may_be_inbound = self.me > peer && !self.pending_inbound.is_empty();
-            if may_be_inbound && !self.book.has_met(peer) && attempt.waited < MAX_POSTPONEMENTS {
-                attempt.waited += 1;
-                let again = TaskEvent::PortsProbed { number, is_port_closed: false };
-                return self.schedule(INBOUND_WAIT, again);
+            if may_be_inbound && !self.book.has_met(peer) && dial.waited < MAX_POSTPONEMENTS {
+                dial.waited += 1;
+                // This event only resumes the dial, because it reports no closed port.
+                let resume = TaskEvent::PortsProbed { number, is_port_closed: false };
+                return self.schedule(INBOUND_WAIT, resume);
             }
-            if attempt.waited > 0 && self.by_peer.contains_key(&peer) {
-                attempt.others.clear();
-                attempt.answered = true;
+            if dial.waited > 0 && self.by_peer.contains_key(&peer) {
+                dial.others.clear();
+                dial.answered = true;
             }
-            if attempt.missed.is_some() && !std::mem::replace(&mut attempt.is_probed, true) {
+
+            // Closed ports prove that the peer has exited, which makes the fallbacks unnecessary.
+            if dial.missed.is_some() && !std::mem::replace(&mut dial.is_probed, true) {
                 return self.probe_ports(number, peer);
             }
-            if let Some(addrs) = attempt.others.pop_front() {
+
+            if let Some(addrs) = dial.others.pop_front() {
                 return self.try_peer(number, peer, addrs);
             }
         }
+
+        // A refusal by a former peer shortens the wait of a restarted member.
         if let Some(Dial {
             saved: Some(addr),
             missed: Some(DialError::Unreachable(_)),
@@ -389,11 +433,13 @@ impl Node {
             let addrs = vec![addr.clone()];
             return self.probe_addresses(number, addrs);
         }
+
         let Some(Dial { target: Some(target), answered, is_self, missed, .. }) =
             self.dials.all.remove(&number)
         else {
             return;
         };
+
         let error = match missed {
             Some(error) => error,
             None if answered => DialError::Met,
@@ -412,12 +458,15 @@ impl Node {
     fn probe_addresses(&mut self, number: u64, addrs: Vec<Multiaddr>) {
         let dial_timeout = self.dial_timeout;
         let arrivals = self.shared.arrivals.clone();
+
         self.spawn(async move {
             let is_port_closed = !addrs.is_empty() && {
-                let asked = join_all(addrs.iter().map(refuses));
-                let refused = timeout(dial_timeout, asked).await.unwrap_or_default();
-                !refused.is_empty() && refused.into_iter().all(|it| it.unwrap_or(false))
+                let probes = join_all(addrs.iter().map(refuses));
+                // A timeout leaves no results, and must not count as a refusal.
+                let results = timeout(dial_timeout, probes).await.unwrap_or_default();
+                !results.is_empty() && results.into_iter().all(|refused| refused.unwrap_or(false))
             };
+
             // Sending fails only after the network has shut down.
             drop(arrivals.send(TaskEvent::PortsProbed { number, is_port_closed }));
         });
@@ -428,6 +477,7 @@ impl Node {
         if !is_port_closed {
             return self.advance_dial(number);
         }
+
         // Detach the pending attempts. Any that succeed still become links.
         if let Some(Dial { target: Some(target), open, .. }) = self.dials.all.remove(&number) {
             for connection in &open {
@@ -449,10 +499,12 @@ impl Node {
 /// Returns whether the port at this address is closed.
 async fn refuses(multiaddr: &Multiaddr) -> io::Result<bool> {
     let Some(addr) = socket(multiaddr) else { return Ok(false) };
+
     if is_quic(multiaddr) {
         // A live listener ignores this datagram, because it is not a QUIC packet.
         return refuses_datagrams(addr, &[0]).await;
     }
+
     match TcpStream::connect(addr).await {
         Ok(_) => Ok(false),
         Err(error) => Ok(error.kind() == io::ErrorKind::ConnectionRefused),
@@ -462,12 +514,14 @@ async fn refuses(multiaddr: &Multiaddr) -> io::Result<bool> {
 /// Formats a dial error as one line.
 pub(super) fn why(error: &SwarmError) -> String {
     if let SwarmError::Transport(tried) = error {
-        let each = tried.iter().map(|(addr, error)| format!("{addr}: {}", root(error)));
-        return each.collect::<Vec<_>>().join("; ");
+        let failures = tried.iter().map(|(addr, error)| format!("{addr}: {}", root(error)));
+        return failures.collect::<Vec<_>>().join("; ");
     }
+
     if let SwarmError::WrongPeerId { obtained, address } = error {
         return format!("{address}: reached a different peer, {obtained}");
     }
+
     error.to_string()
 }
 

@@ -44,14 +44,17 @@ impl Node {
             self.discovered.waiting = Some(number);
             return self.schedule(DISCOVERY_TIMEOUT, TaskEvent::Alone(number));
         }
+
         let missing = self.unconnected_discovered();
         if missing.is_empty() {
             if self.discovered.all.keys().any(|peer| self.is_linked(*peer)) {
                 self.dials.note_answered(number);
             } else {
+                // Every discovered peer was rejected, so this member is alone.
                 self.dials.note_self(number);
             }
         }
+
         for (peer, addrs) in missing {
             self.try_peer(number, peer, addrs);
         }
@@ -64,6 +67,8 @@ impl Node {
         let missing = discovered
             .filter(|(peer, _)| !self.is_linked(**peer) && !self.discovered.foreign.contains(peer));
         let mut missing: Vec<_> = missing.map(|(peer, addrs)| (*peer, addrs.clone())).collect();
+
+        // Rotate, so that departed peers that mDNS still lists do not take every retry.
         let first = self.discovered.retries % missing.len().max(1);
         self.discovered.retries = first + PEERS_PER_RETRY;
         missing.rotate_left(first);
@@ -81,24 +86,27 @@ impl Node {
     }
 
     pub(super) fn on_discovered(&mut self, found: Vec<(PeerId, Multiaddr)>) {
-        let mut new = BTreeMap::new();
+        let mut to_dial = BTreeMap::new();
         for (node, addr) in found {
             let Ok(peer) = Identity::of_node(node) else { continue };
             let addrs = self.discovered.all.entry(peer).or_default();
             if !addrs.contains(&addr) {
                 addrs.push(addr);
             }
-            new.insert(peer, addrs.clone());
+            to_dial.insert(peer, addrs.clone());
         }
-        new.retain(|peer, _| !self.is_linked(*peer) && !self.discovered.foreign.contains(peer));
-        if new.is_empty() {
+
+        to_dial.retain(|peer, _| !self.is_linked(*peer) && !self.discovered.foreign.contains(peer));
+        if to_dial.is_empty() {
             return;
         }
+
         let number = self.discovered.waiting.take().unwrap_or_else(|| self.dials.begin(None));
-        for (peer, addrs) in new {
+        for (peer, addrs) in to_dial {
             self.try_peer(number, peer, addrs);
         }
         self.advance_dial(number);
+
         self.schedule_redial();
     }
 
@@ -106,7 +114,7 @@ impl Node {
         for (node, addr) in gone {
             let Ok(peer) = Identity::of_node(*node) else { continue };
             if let Some(addrs) = self.discovered.all.get_mut(&peer) {
-                addrs.retain(|it| it != addr);
+                addrs.retain(|known| known != addr);
                 if addrs.is_empty() {
                     self.discovered.all.remove(&peer);
                     self.discovered.foreign.remove(&peer);
@@ -131,15 +139,18 @@ impl Node {
     /// Redials discovered peers that have no link, since they may have been starting up.
     pub(super) fn redial_discovered(&mut self) {
         self.discovered.is_redial_scheduled = false;
+
         let missing = self.unconnected_discovered();
         if missing.is_empty() {
             return;
         }
+
         for (peer, addrs) in missing {
             let number = self.dials.begin(None);
             self.try_peer(number, peer, addrs);
             self.advance_dial(number);
         }
+
         self.schedule_redial();
     }
 

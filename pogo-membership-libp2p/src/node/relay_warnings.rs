@@ -56,11 +56,14 @@ impl RelayError {
             return Self::Unreachable("the connection closed".to_owned());
         };
         let mut causes = iter::successors(error.source(), |&cause| cause.source());
+
         // Protocols are negotiated lazily, so an unsupported one fails on the first read.
-        let mut wrapped = causes.clone().filter_map(|it| it.downcast_ref::<io::Error>()?.get_ref());
-        if wrapped.any(|it| matches!(it.downcast_ref(), Some(NegotiationError::Failed))) {
+        let mut wrapped =
+            causes.clone().filter_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
+        if wrapped.any(|inner| matches!(inner.downcast_ref(), Some(NegotiationError::Failed))) {
             return Self::NotServing;
         }
+
         match causes.find_map(<dyn Error>::downcast_ref::<ReserveError>) {
             Some(ReserveError::Unsupported) => Self::NotServing,
             Some(ReserveError::Io(_) | ReserveError::Protocol(_)) | None => {
@@ -93,12 +96,14 @@ impl Warnings {
     /// Records a failure and returns whether to warn about it.
     pub(super) fn record(&mut self, error: &RelayError, now: Instant) -> bool {
         let quiet_until = *self.quiet_until.get_or_insert(now + RESTART_GRACE);
+
         let is_transient = matches!(error, RelayError::Unresolved(_) | RelayError::Unreachable(_));
         let is_due = if is_transient {
             now >= quiet_until && self.logged.is_empty()
         } else {
             !self.logged.contains(&discriminant(error))
         };
+
         if is_due {
             self.logged.push(discriminant(error));
         }

@@ -66,18 +66,20 @@ impl Relays {
     pub(super) fn addresses(&self) -> impl Iterator<Item = &Multiaddr> {
         (0..ADDRESSES_PER_RELAY).flat_map(move |index| {
             self.reservations()
-                .filter(|it| it.is_accepted)
-                .filter_map(move |it| it.addresses.get(index))
+                .filter(|reservation| reservation.is_accepted)
+                .filter_map(move |reservation| reservation.addresses.get(index))
         })
     }
 
     fn reservations(&self) -> impl Iterator<Item = &Reservation> {
-        self.all.iter().filter_map(|it| it.reservation.as_ref())
+        self.all.iter().filter_map(|relay| relay.reservation.as_ref())
     }
 
     fn by_listener(&mut self, listener: ListenerId) -> Option<(usize, &mut Relay)> {
         let mut all = self.all.iter_mut().enumerate();
-        all.find(|(_, relay)| relay.reservation.as_ref().is_some_and(|it| it.listener == listener))
+        all.find(|(_, relay)| {
+            relay.reservation.as_ref().is_some_and(|reservation| reservation.listener == listener)
+        })
     }
 }
 
@@ -99,6 +101,7 @@ impl Node {
         let Some(Relay { peer_address, reservation: None, .. }) = self.relays.all.get(relay) else {
             return;
         };
+
         let peer_address = peer_address.clone();
         let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
@@ -114,12 +117,15 @@ impl Node {
             Ok(found) => found,
             Err(error) => return self.on_relay_failed(relay, &RelayError::Unresolved(error)),
         };
-        let existing = self.connections.iter().find(|(_, it)| {
-            !it.is_new && (found.contains(&it.addr) || found.contains(&it.addr_with_peer_id()))
+
+        let existing = self.connections.iter().find(|(_, remote)| {
+            !remote.is_new
+                && (found.contains(&remote.addr) || found.contains(&remote.addr_with_peer_id()))
         });
         if let Some((&connection, _)) = existing {
             return self.reserve(relay, connection);
         }
+
         let mut failure = RelayError::Unresolved("it has no address".to_owned());
         for addr in found {
             let opts = DialOpts::unknown_peer_id().address(addr).build();
@@ -131,6 +137,8 @@ impl Node {
                 Err(error) => failure = RelayError::of_dial(&error),
             }
         }
+
+        // This needs no condition, because a failure is ignored while a dial of the relay is pending.
         self.on_relay_failed(relay, &failure);
     }
 
@@ -142,17 +150,19 @@ impl Node {
     }
 
     fn reserve(&mut self, number: usize, connection: ConnectionId) {
-        let Some(there) = self.connections.get(&connection) else { return };
-        let peer = there.peer;
-        let circuit = there.addr_with_peer_id().with(Protocol::P2pCircuit);
+        let Some(remote) = self.connections.get(&connection) else { return };
+        let peer = remote.peer;
+        let circuit = remote.addr_with_peer_id().with(Protocol::P2pCircuit);
+
         // A second reservation at the same relay would replace the first.
-        if self.relays.reservations().any(|it| it.peer == peer) {
+        if self.relays.reservations().any(|reservation| reservation.peer == peer) {
             return self.on_relay_failed(number, &RelayError::Duplicate);
         }
         let Some(Relay { reservation: reservation @ None, .. }) = self.relays.all.get_mut(number)
         else {
             return;
         };
+
         match self.swarm.listen_on(circuit.clone()) {
             Ok(listener) => {
                 let addresses = vec![circuit.with(Protocol::P2p(self.me.node()))];
@@ -174,6 +184,7 @@ impl Node {
         error: &DialError,
     ) {
         let Some(relay) = self.relays.dialled.remove(&connection) else { return };
+
         let error = if let DialError::Rejected(why) = error {
             RelayError::Rejected(why.clone())
         } else {
@@ -188,10 +199,13 @@ impl Node {
         let Some(Reservation { is_accepted, addresses, .. }) = &mut relay.reservation else {
             return;
         };
+
         if addresses.len() < ADDRESSES_PER_RELAY && !addresses.contains(&addr) {
             addresses.push(addr);
         }
-        if !std::mem::replace(is_accepted, true) {
+
+        let was_accepted = std::mem::replace(is_accepted, true);
+        if !was_accepted {
             relay.pause = RETRY_DELAY;
             relay.warnings.reset();
             tracing::info!(target: LOG, relay = %relay.peer_address, "others reach this member through a relay");
@@ -209,9 +223,12 @@ impl Node {
     /// Logs the error and schedules a retry, unless another address of the relay is still in use.
     fn on_relay_failed(&mut self, number: usize, error: &RelayError) {
         let Some(relay) = self.relays.all.get_mut(number) else { return };
-        if relay.reservation.is_some() || self.relays.dialled.values().any(|it| *it == number) {
+        if relay.reservation.is_some()
+            || self.relays.dialled.values().any(|dialled| *dialled == number)
+        {
             return;
         }
+
         // Relays may share one list that includes themselves.
         let is_expected = self.places.serves && *error == RelayError::OwnAddress;
         if !is_expected && relay.warnings.record(error, Instant::now()) {
@@ -219,6 +236,7 @@ impl Node {
         } else {
             tracing::debug!(target: LOG, relay = %relay.peer_address, %error, "retrying a relay");
         }
+
         let pause = relay.pause;
         relay.pause = (pause * 2).min(MAX_RETRY_DELAY);
         self.schedule(pause, TaskEvent::Relay(number));
