@@ -62,6 +62,7 @@ impl Behaviour {
         let identify = identify::Config::new("pogo/1".to_owned(), key.public())
             .with_agent_version(format!("pogo/{}", env!("CARGO_PKG_VERSION")));
         let mdns = wanted.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), me));
+
         Ok(Self {
             streams: streams::Behaviour::new(me, counters),
             calls: libp2p_stream::Behaviour::new(),

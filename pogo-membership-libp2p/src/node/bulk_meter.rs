@@ -59,12 +59,14 @@ impl<S> Metered<S> {
     fn count(&mut self, bytes: usize) {
         let Some(source) = self.source.get().filter(|_| bytes > 0) else { return };
         self.bytes += bytes;
+
         let elapsed = self.window_start.elapsed();
         let is_due = self.bytes >= BULK_BYTES && elapsed >= REPORT_INTERVAL;
         if is_due {
             // Sending fails only after the network has shut down.
             drop(self.events.send(TaskEvent::BulkData(*source)));
         }
+
         if is_due || elapsed >= WINDOW {
             self.window_start = Instant::now();
             self.bytes = 0;
@@ -118,6 +120,7 @@ impl MeteredNoise {
         socket: S,
         handshake: impl FnOnce(noise::Config, Metered<S>) -> Handshake<S>,
     ) -> Handshake<S> {
+        // The peer is unknown until the Noise handshake has finished.
         let socket = Metered::new(socket, None, self.events);
         let source = Arc::clone(&socket.source);
         let set_source = move |(node, _): &Secured<S>| {
@@ -125,6 +128,7 @@ impl MeteredNoise {
                 source.get_or_init(|| Source { peer, since: Instant::now() });
             }
         };
+
         handshake(self.noise, socket).inspect_ok(set_source).boxed()
     }
 }

@@ -62,16 +62,21 @@ impl CallTransport {
     pub(super) async fn accept_loop(self: Arc<Self>) {
         // This cannot fail, because the protocol is registered only here.
         let Ok(mut streams) = self.control.clone().accept(PROTOCOL) else { return };
+
         let mut connecting = JoinSet::new();
         while let Some((node, stream)) = streams.next().await {
             while connecting.try_join_next().is_some() {}
+
             if Identity::of_node(node).is_ok_and(|peer| self.is_trusted(peer)) {
-                let ways = Arc::clone(&self);
+                let transport = Arc::clone(&self);
                 connecting.spawn(async move {
-                    let pass = |it| Ok(Box::new(move || Ok(Box::new(it) as Stream)) as Incoming);
-                    let stream = CallStream::new(stream, Arc::clone(&ways.closures));
+                    let into_incoming = |accepted| {
+                        Ok(Box::new(move || Ok(Box::new(accepted) as Stream)) as Incoming)
+                    };
+                    let stream = CallStream::new(stream, Arc::clone(&transport.closures));
+
                     // If the requested member is not here, the caller has already been told.
-                    drop(ways.switchboard.connect(stream, pass).await);
+                    drop(transport.switchboard.connect(stream, into_incoming).await);
                 });
             }
         }
@@ -82,6 +87,7 @@ impl driver::CallTransport<Identity> for CallTransport {
     fn open(&self, to: Identity) -> BoxFuture<'static, io::Result<Stream>> {
         let mut control = self.control.clone();
         let closures = Arc::clone(&self.closures);
+
         async move {
             let stream =
                 control.open_stream(to.node(), PROTOCOL).await.map_err(io::Error::other)?;
@@ -126,9 +132,12 @@ impl AsyncRead for CallStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+
+        // A notification fires only once, so the waker must be registered with a new one.
         while this.next_closure.as_mut().poll(cx).is_ready() {
             this.next_closure.set(Arc::clone(&this.closures).notified_owned());
         }
+
         Pin::new(&mut this.stream).poll_read(cx, buf)
     }
 }

@@ -18,12 +18,14 @@ impl Node {
     pub(super) fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event),
+
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 self.on_connected(peer_id, connection_id, &endpoint);
             }
             SwarmEvent::ConnectionClosed { connection_id, .. } => {
                 self.connections.remove(&connection_id);
                 self.ways.on_connection_closed();
+
                 let error = DialError::Unreachable("the connection closed".to_owned());
                 self.on_no_link(connection_id, error);
             }
@@ -40,6 +42,7 @@ impl Node {
                 self.pending_inbound.remove(&connection_id);
                 self.on_inbound_error(&send_back_addr, &error);
             }
+
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 self.on_reserved(listener_id, address);
                 self.advertise_addresses();
@@ -53,6 +56,7 @@ impl Node {
             SwarmEvent::ListenerError { error, .. } => {
                 tracing::warn!(target: LOG, %error, "cannot accept a connection");
             }
+
             SwarmEvent::Dialing { .. }
             | SwarmEvent::ExternalAddrConfirmed { .. }
             | SwarmEvent::ExternalAddrExpired { .. }
@@ -66,6 +70,7 @@ impl Node {
             BehaviourEvent::Streams(opened) => self.on_opened(opened),
             BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => self.on_discovered(found),
             BehaviourEvent::Mdns(mdns::Event::Expired(gone)) => self.on_expired(&gone),
+
             BehaviourEvent::Punch(punched) => match punched.result {
                 Ok(_) => tracing::info!(
                     target: LOG,
@@ -79,6 +84,7 @@ impl Node {
                     "hole punching failed; continuing through the relay"
                 ),
             },
+
             BehaviourEvent::Limits(never) => never,
             BehaviourEvent::Calls(())
             | BehaviourEvent::Identify(_)
@@ -89,17 +95,22 @@ impl Node {
 
     fn on_connected(&mut self, node: PeerId, connection: ConnectionId, point: &ConnectedPoint) {
         self.pending_inbound.remove(&connection);
+
         let addr = bare(point.get_remote_address());
         // A peer without an Ed25519 key never gets a link.
         let Ok(peer) = Identity::of_node(node) else { return };
+
+        // The IP address of a relayed connection is that of the relay.
         let is_relayed = point.is_relayed();
         if let Some(ip) = addr.ip_addr().filter(|_| !is_relayed) {
             self.book.record_observed_ip(peer, ip);
             self.book.record_transport(peer, is_quic(&addr));
         }
+
         let since = Instant::now();
-        let there = Connection { peer, since, is_new: true, is_stalled: false, addr, is_relayed };
-        self.connections.insert(connection, there);
+        let remote = Connection { peer, since, is_new: true, is_stalled: false, addr, is_relayed };
+        self.connections.insert(connection, remote);
+
         self.schedule(self.dial_timeout * 2, TaskEvent::Stalled(connection));
         self.schedule(HANDSHAKE_TIMEOUT * 2, TaskEvent::Overdue(connection));
     }
@@ -108,7 +119,7 @@ impl Node {
         // Count only transport errors. Denials are counted elsewhere, and self-dials are harmless.
         if let ListenError::Transport(error) = error {
             tracing::debug!(target: LOG, %from, %error, "rejected an inbound connection");
-            self.shared.counters.note(|it| it.refused_streams.count(Refusal::Foreign));
+            self.shared.counters.note(|traffic| traffic.refused_streams.count(Refusal::Foreign));
         }
     }
 
@@ -126,14 +137,16 @@ impl Node {
         let families: Vec<bool> =
             self.swarm.listeners().filter_map(|addr| Some(addr.ip_addr()?.is_ipv4())).collect();
         let is_usable =
-            |addr: &Multiaddr| addr.ip_addr().is_some_and(|it| families.contains(&it.is_ipv4()));
+            |addr: &Multiaddr| addr.ip_addr().is_some_and(|ip| families.contains(&ip.is_ipv4()));
         if found.iter().any(is_usable) {
             found.retain(is_usable);
         }
+
         let is_other = |addr: &Multiaddr| !self.swarm.listeners().any(|own| own == addr);
         if found.iter().any(is_other) {
             found.retain(is_other);
         }
+
         found
     }
 
@@ -143,6 +156,7 @@ impl Node {
         if !self.refresh_list() {
             return;
         }
+
         let links = self.links.iter().map(|(link, open)| (*link, open.peer));
         let links: Vec<(LinkId, Identity)> = links.collect();
         for (link, peer) in links {

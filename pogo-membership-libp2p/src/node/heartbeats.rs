@@ -17,13 +17,14 @@ impl Node {
     pub(super) fn on_bulk_data(&mut self, source: Source) {
         // libp2p does not reveal a socket's connection id. Skip the peer's older connections,
         // which may be half-open or belong to its previous process.
-        let may_carry_it = |link: &LinkId| {
-            let open = self.links.get(link).filter(|it| it.has_sent_hello);
-            let connection = open.and_then(|it| self.connections.get(&it.connection));
-            connection.is_some_and(|it| it.since >= source.since)
+        let may_carry_data = |link: &LinkId| {
+            let open = self.links.get(link).filter(|open| open.has_sent_hello);
+            let connection = open.and_then(|open| self.connections.get(&open.connection));
+            connection.is_some_and(|remote| remote.since >= source.since)
         };
         let links = self.by_peer.get(&source.peer).into_iter().flatten().map(|(_, link)| *link);
-        let links: Vec<LinkId> = links.filter(may_carry_it).collect();
+        let links: Vec<LinkId> = links.filter(may_carry_data).collect();
+
         for link in links {
             self.report_heartbeat(link);
             self.send(link, &Signal::Heartbeat.message());
@@ -38,10 +39,12 @@ impl Node {
         if !self.links.contains_key(&link) {
             return;
         }
+
         // Without any direct link, the relay itself is unreachable.
-        if self.links.values().any(|it| !it.is_relayed) {
+        if self.links.values().any(|open| !open.is_relayed) {
             self.report_heartbeat(link);
         }
+
         self.schedule(self.dial_timeout / 2, TaskEvent::RelayedHeartbeat(link));
     }
 

@@ -45,11 +45,14 @@ impl Node {
 
     pub(super) fn check_keys(&mut self) {
         self.schedule(CHECK_INTERVAL, TaskEvent::CheckKeys);
-        let connected: BTreeSet<Identity> = self.connections.values().map(|it| it.peer).collect();
+
+        let connected: BTreeSet<Identity> =
+            self.connections.values().map(|remote| remote.peer).collect();
         for peer in self.security.peers_with_removed_key(&connected) {
             if !self.reauthenticating.insert(peer) {
                 continue;
             }
+
             let control = self.swarm.behaviour().calls.new_control();
             let attempts = reauthenticate(control, Arc::clone(&self.security), self.me, peer);
             let arrivals = self.shared.arrivals.clone();
@@ -63,6 +66,7 @@ impl Node {
 
     pub(super) fn on_reauthenticated(&mut self, peer: Identity, has_key: bool) {
         self.reauthenticating.remove(&peer);
+
         // The peer's links and call streams end with its connections.
         if !has_key && self.swarm.disconnect_peer_id(peer.node()).is_ok() {
             tracing::warn!(target: LOG, %peer, "disconnected a peer whose key is no longer in the `psk` file");
@@ -82,6 +86,8 @@ async fn reauthenticate(
             Ok(stream) => run_handshake(&mut stream.compat(), &security, me, peer, true).await,
             Err(error) => Err(io::Error::other(error).into()),
         };
+
+        // An I/O error does not show whether the peer has a key.
         if !matches!(outcome, Err(HandshakeError::Broke(_))) {
             return outcome.is_ok();
         }
@@ -92,7 +98,9 @@ async fn reauthenticate(
 async fn accept_loop(mut streams: IncomingStreams, security: Arc<SecurityContext>, me: Identity) {
     let mut handshakes = JoinSet::new();
     while let Some((node, stream)) = streams.next().await {
+        // Finished handshakes must not count towards the limit.
         while handshakes.try_join_next().is_some() {}
+
         if let Ok(peer) = Identity::of_node(node)
             && security.has_authenticated(peer)
             && handshakes.len() < MAX_INBOUND

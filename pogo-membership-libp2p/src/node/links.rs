@@ -53,6 +53,7 @@ impl Node {
         let Ok(peer) = Identity::of_node(peer) else {
             return self.reject(connection, Refusal::Foreign, NoStream::Foreign.to_string());
         };
+
         let stream = match stream {
             Ok(stream) => stream,
             Err(error @ NoStream::Foreign) => {
@@ -64,28 +65,29 @@ impl Node {
                 return;
             }
         };
+
+        // The handshake also runs for a peer that is not admitted, so that the peer learns the reason.
         let admits = self.admits(peer);
         let me = self.me;
         let security = Arc::clone(&self.security);
         let arrivals = self.shared.arrivals.clone();
+
         self.spawn(async move {
             let mut stream = Box::new(stream.compat());
             let handshake = run_handshake(&mut *stream, &security, me, peer, admits);
-            let late = |_elapsed| Err(HandshakeError::Broke(io::ErrorKind::TimedOut.into()));
-            let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(late);
+            let timed_out = |_elapsed| Err(HandshakeError::Broke(io::ErrorKind::TimedOut.into()));
+            let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(timed_out);
+
             let stream = outcome.map(|()| stream);
+            let done = HandshakeDone { peer, connection, stream };
             // Sending fails only after the network has shut down.
-            drop(arrivals.send(TaskEvent::HandshakeDone(HandshakeDone {
-                peer,
-                connection,
-                stream,
-            })));
+            drop(arrivals.send(TaskEvent::HandshakeDone(done)));
         });
     }
 
     /// Counts and closes a rejected connection.
     fn reject(&mut self, connection: ConnectionId, refusal: Refusal, why: String) {
-        self.shared.counters.note(|it| it.refused_streams.count(refusal));
+        self.shared.counters.note(|traffic| traffic.refused_streams.count(refusal));
         self.on_no_link(connection, DialError::Rejected(why));
         self.swarm.close_connection(connection);
     }
@@ -94,30 +96,34 @@ impl Node {
         &mut self,
         HandshakeDone { peer, connection, stream }: HandshakeDone,
     ) {
-        let there = self.connections.get(&connection).map(|it| it.addr.to_string());
-        let there = there.unwrap_or_default();
+        let address = self.connections.get(&connection).map(|remote| remote.addr.to_string());
+        let address = address.unwrap_or_default();
+
         match stream {
             Ok(stream) => self.link(peer, connection, *stream),
             Err(HandshakeError::Refused(reject_reason)) => {
                 let why = reject_reason.message_for_rejecter(peer);
-                tracing::debug!(target: LOG, %there, %why, "rejected a connection");
+                tracing::debug!(target: LOG, there = %address, %why, "rejected a connection");
+
                 self.on_foreign(peer);
-                self.reject(connection, reject_reason.refusal(), format!("{there}: {why}"));
+                self.reject(connection, reject_reason.refusal(), format!("{address}: {why}"));
             }
             Err(HandshakeError::Rejected(reject_reason)) => {
                 self.on_foreign(peer);
-                let why = format!("{there}: {}", reject_reason.message_for_rejected(self.me));
+
+                let why = format!("{address}: {}", reject_reason.message_for_rejected(self.me));
                 self.on_no_link(connection, DialError::Rejected(why));
                 self.swarm.close_connection(connection);
             }
             Err(HandshakeError::Foreign(refusal)) => {
-                self.reject(connection, refusal, format!("{there}: {refusal}"));
+                self.reject(connection, refusal, format!("{address}: {refusal}"));
             }
             Err(HandshakeError::Broke(error)) => {
                 if error.kind() == io::ErrorKind::TimedOut {
-                    self.shared.counters.note(|it| it.late_handshakes += 1);
+                    self.shared.counters.note(|traffic| traffic.late_handshakes += 1);
                 }
-                let why = format!("{there}: the handshake failed: {error}");
+
+                let why = format!("{address}: the handshake failed: {error}");
                 self.on_no_link(connection, DialError::Unreachable(why));
                 self.swarm.close_connection(connection);
             }
@@ -125,35 +131,42 @@ impl Node {
     }
 
     fn link(&mut self, peer: Identity, connection: ConnectionId, stream: Compat<Stream>) {
-        let Some(there) = self.connections.get_mut(&connection) else { return };
-        there.is_new = false;
-        let is_relayed = there.is_relayed;
-        let compression = Compression::new(!is_relayed && is_loopback(&there.addr));
+        let Some(remote) = self.connections.get_mut(&connection) else { return };
+        remote.is_new = false;
+        let is_relayed = remote.is_relayed;
+        let compression = Compression::new(!is_relayed && is_loopback(&remote.addr));
+
         // TCP is metered at the socket. QUIC streams do not block each other, so only this one matters.
-        let source = is_quic(&there.addr).then_some(Source { peer, since: there.since });
+        let source = is_quic(&remote.addr).then_some(Source { peer, since: remote.since });
         let stream =
             Metered::new(stream.into_inner(), source, self.shared.arrivals.clone()).compat();
         self.swarm.behaviour_mut().streams.trust(connection);
+
         let id = self.new_link();
         let codec = (Writer, Reader { peer });
         let (link, reader, writer) = Link::open(id, split(stream), codec, &self.shared);
         while self.streams.try_join_next().is_some() {}
         self.streams.spawn(reader);
         self.streams.spawn(writer);
+
         let open = Open { link, compression, has_sent_hello: false, peer, connection, is_relayed };
         self.links.insert(id, open);
         self.by_peer.entry(peer).or_default().insert((is_relayed, id));
         self.count_links();
+
         let dialled = self.dials.answer(connection, peer);
         self.inputs.push_back(Input::LinkUp { link: id, dialled });
+
         self.send_address_book(id, peer);
         self.on_relay_authenticated(connection);
         if is_relayed {
             self.keep_relayed_link_alive(id);
         }
+
         let relayed = self.by_peer.get(&peer).into_iter().flatten().filter(|(relayed, _)| *relayed);
         let relayed: Vec<LinkId> = relayed.map(|(_, link)| *link).collect();
-        if relayed.len() < self.by_peer.get(&peer).map_or(0, BTreeSet::len) {
+        let has_direct = relayed.len() < self.by_peer.get(&peer).map_or(0, BTreeSet::len);
+        if has_direct {
             for link in relayed {
                 self.schedule(RELAY_CLOSE_DELAY, TaskEvent::Replaced(link));
             }
@@ -174,7 +187,8 @@ impl Node {
 
     /// Closes a relayed link if a direct link to the same peer exists.
     pub(super) fn on_replaced(&mut self, link: LinkId) {
-        let Some(peer) = self.links.get(&link).map(|it| it.peer) else { return };
+        let Some(peer) = self.links.get(&link).map(|open| open.peer) else { return };
+
         let has_direct = self.by_peer.get(&peer).into_iter().flatten().any(|(relayed, _)| !relayed);
         if has_direct {
             self.on_link_failed(link);
@@ -182,21 +196,22 @@ impl Node {
     }
 
     pub(super) fn on_overdue(&mut self, connection: ConnectionId) {
-        if self.connections.get(&connection).is_some_and(|it| it.is_new) {
-            self.shared.counters.note(|it| it.late_handshakes += 1);
+        if self.connections.get(&connection).is_some_and(|remote| remote.is_new) {
+            self.shared.counters.note(|traffic| traffic.late_handshakes += 1);
             self.swarm.close_connection(connection);
         }
     }
 
-    pub(super) fn on_link(&mut self, news: LinkEvent<Payload>) {
-        match news {
+    pub(super) fn on_link(&mut self, event: LinkEvent<Payload>) {
+        match event {
             LinkEvent::Messages(delivery) => {
                 let link = delivery.link;
                 for payload in delivery.messages {
                     // An earlier frame may have caused the link to close.
-                    let Some(from) = self.links.get(&link).map(|it| it.peer) else { break };
+                    let Some(from) = self.links.get(&link).map(|open| open.peer) else { break };
                     self.on_payload(link, from, payload);
                 }
+
                 drop(delivery.permit);
             }
             LinkEvent::Closed(link) => {
@@ -213,35 +228,41 @@ impl Node {
             // Ignore relayed deltas if their owner is connected, since it sends them complete and
             // in order.
             Payload::Message(Message::Owned(delta))
-                if !from.has(delta.owner) && self.by_peer.keys().any(|it| it.has(delta.owner)) => {}
+                if !from.has(delta.owner)
+                    && self.by_peer.keys().any(|peer| peer.has(delta.owner)) => {}
+
             Payload::Message(message) => {
                 self.inputs.push_back(Input::Received { link, message });
             }
             Payload::Datagram(packet) => {
-                self.shared.counters.note(|it| it.datagrams_received += 1);
+                self.shared.counters.note(|traffic| traffic.datagrams_received += 1);
                 self.inputs.push_back(Input::Datagram { from, packet });
             }
-            Payload::Places(places) => self.on_address_records(link, places),
+            Payload::Places(records) => self.on_address_records(link, records),
         }
     }
 
-    fn on_address_records(&mut self, link: LinkId, places: Vec<AddressRecord>) {
-        let mut news = Vec::new();
-        for address_record in places {
+    fn on_address_records(&mut self, link: LinkId, records: Vec<AddressRecord>) {
+        let mut new_records = Vec::new();
+        for address_record in records {
             if address_record.peer == self.me {
                 self.supersede_record(&address_record);
                 continue;
             }
+
             match self.book.learn(address_record.clone()) {
-                MergeResult::New => news.push(address_record),
+                MergeResult::New => new_records.push(address_record),
                 MergeResult::Known => {}
                 MergeResult::Forged => {
                     tracing::warn!(target: LOG, link = link.0, "disconnecting a peer that sent a forged address record");
-                    self.shared.counters.note(|it| it.refused_streams.count(Refusal::Seal));
+                    self.shared
+                        .counters
+                        .note(|traffic| traffic.refused_streams.count(Refusal::Seal));
                     return self.on_link_failed(link);
                 }
             }
         }
-        self.forward_records(&news, Some(link));
+
+        self.forward_records(&new_records, Some(link));
     }
 }

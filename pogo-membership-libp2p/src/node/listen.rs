@@ -12,7 +12,7 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn has_port(addr: &Multiaddr) -> bool {
-    socket(addr).is_some_and(|it| it.port() != 0)
+    socket(addr).is_some_and(|socket_addr| socket_addr.port() != 0)
 }
 
 /// Calls `listen_on` until it succeeds or [`PORT_TIMEOUT`] has passed.
@@ -25,9 +25,10 @@ pub(super) async fn listen<T>(
     mut listen_on: impl FnMut(Multiaddr) -> Result<T, TransportError<io::Error>>,
 ) -> io::Result<T> {
     // libp2p enables port reuse for TCP, so it would silently share the port with another process.
-    if let Some(socket) = socket(addr).filter(|it| it.port() != 0 && !is_quic(addr)) {
+    if let Some(socket) = socket(addr).filter(|socket| socket.port() != 0 && !is_quic(addr)) {
         drop(retry(|| TcpListener::bind(socket)).await?);
     }
+
     retry(|| {
         listen_on(addr.clone()).map_err(|error| match error {
             // The wrapper displays as an empty string.
@@ -41,10 +42,11 @@ pub(super) async fn listen<T>(
 async fn retry<T>(mut bind: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let deadline = Instant::now() + PORT_TIMEOUT;
     // libp2p reports every transport error as `Other`.
-    let may_pass = |kind| matches!(kind, io::ErrorKind::AddrInUse | io::ErrorKind::Other);
+    let may_be_transient = |kind| matches!(kind, io::ErrorKind::AddrInUse | io::ErrorKind::Other);
+
     loop {
         match bind() {
-            Err(error) if may_pass(error.kind()) && Instant::now() < deadline => {
+            Err(error) if may_be_transient(error.kind()) && Instant::now() < deadline => {
                 sleep(RETRY_INTERVAL).await;
             }
             result => return result,

@@ -112,8 +112,8 @@ pub(crate) enum TaskEvent {
 }
 
 impl From<LinkEvent<Payload>> for TaskEvent {
-    fn from(news: LinkEvent<Payload>) -> Self {
-        Self::Link(news)
+    fn from(link_event: LinkEvent<Payload>) -> Self {
+        Self::Link(link_event)
     }
 }
 
@@ -236,6 +236,7 @@ impl Network for Node {
         if !self.inputs.is_empty() {
             return;
         }
+
         tokio::select! {
             // Never `None`, because `self.shared` holds a sender.
             Some(task_event) = self.arrivals.recv() => self.on_task_event(task_event),
@@ -248,6 +249,7 @@ impl Network for Node {
             if let Some(input) = self.inputs.pop_front() {
                 return Some(input);
             }
+
             if let Ok(task_event) = self.arrivals.try_recv() {
                 self.on_task_event(task_event);
             } else {
@@ -258,17 +260,20 @@ impl Network for Node {
     }
 
     fn note_death(&self, after: Duration) {
-        self.shared.counters.note(|it| it.detections.take(after));
+        self.shared.counters.note(|traffic| traffic.detections.take(after));
     }
 
     fn send_datagram(&self, to: Identity, packet: &Packet<Identity>) {
-        let link = self.by_peer.get(&to).and_then(BTreeSet::first);
-        let link = link.and_then(|(_, link)| self.links.get(link));
+        let preferred = self.by_peer.get(&to).and_then(BTreeSet::first);
+        let link = preferred.and_then(|(_, link)| self.links.get(link));
+
         let mut frame = Vec::with_capacity(256);
-        let sent = wire::datagram(packet, &mut frame).is_ok()
+        let is_sent = wire::datagram(packet, &mut frame).is_ok()
             && link.is_some_and(|open| open.link.send_ahead(&frame));
-        self.shared.counters.note(|it| {
-            let count = if sent { &mut it.datagrams_sent } else { &mut it.datagrams_unsent };
+
+        self.shared.counters.note(|traffic| {
+            let count =
+                if is_sent { &mut traffic.datagrams_sent } else { &mut traffic.datagrams_unsent };
             *count += 1;
         });
     }
@@ -279,6 +284,7 @@ impl Network for Node {
             Target::Seed(seed) => match self.bootstrap.get(seed).cloned() {
                 Some(peer_address) => {
                     let number = self.dials.begin(Some(target));
+
                     let arrivals = self.shared.arrivals.clone();
                     self.spawn(async move {
                         let found = peer_address.find().await.map_err(|error| error.to_string());
@@ -316,16 +322,19 @@ impl Network for Node {
         let mut frame = Vec::with_capacity(256);
         let encoded = Writer.encode(message, &mut frame);
         let body = FrameBody::new(frame.get(FRAME_HEADER..).unwrap_or_default());
+
         for link in links {
             let Some(open) = self.links.get_mut(link) else { continue };
             open.has_sent_hello = true;
+
             let body = body.bytes(open.compression.applies_to(message));
             let sent = open
                 .link
                 .send_by(message, |_, out| encoded.and_then(|()| wire::encoded(body, out)));
+
             if let Err(error) = sent {
                 tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
-                self.shared.counters.note(|it| it.overflows += 1);
+                self.shared.counters.note(|traffic| traffic.overflows += 1);
                 self.on_link_failed(*link);
             }
         }
@@ -342,17 +351,19 @@ impl Network for Node {
     async fn shut_down(mut self, within: Duration) {
         self.tasks.shutdown().await;
         self.links.clear();
+
         let Self { mut swarm, mut streams, .. } = self;
-        let closed = async { while streams.join_next().await.is_some() {} };
-        let goes_on = async {
+        let streams_closed = async { while streams.join_next().await.is_some() {} };
+        let drive_swarm = async {
             loop {
                 swarm.select_next_some().await;
             }
         };
+
         // Data for peers that do not read in time is discarded.
         tokio::select! {
-            () = closed => {}
-            () = goes_on => {}
+            () = streams_closed => {}
+            () = drive_swarm => {}
             () = sleep(within) => {}
         }
     }
@@ -361,24 +372,29 @@ impl Network for Node {
 impl Node {
     fn on_task_event(&mut self, task_event: TaskEvent) {
         match task_event {
-            TaskEvent::Link(news) => self.on_link(news),
+            TaskEvent::Link(link_event) => self.on_link(link_event),
             TaskEvent::BulkData(source) => self.on_bulk_data(source),
             TaskEvent::RelayedHeartbeat(link) => self.keep_relayed_link_alive(link),
             TaskEvent::HandshakeDone(outcome) => self.on_handshake_done(outcome),
+
             TaskEvent::Found(number, found) => self.on_found(number, found),
             TaskEvent::TryFallbacks(number) => self.try_fallbacks(number),
             TaskEvent::DialTimeout(number) => self.on_dial_timeout(number),
             TaskEvent::PortsProbed { number, is_port_closed } => {
                 self.on_ports_probed(number, is_port_closed);
             }
+
             TaskEvent::Stalled(connection) => self.on_stalled(connection),
             TaskEvent::Overdue(connection) => self.on_overdue(connection),
             TaskEvent::Replaced(link) => self.on_replaced(link),
+
             TaskEvent::Alone(number) => self.on_alone(number),
             TaskEvent::RedialDiscovered => self.redial_discovered(),
             TaskEvent::RejectionExpired(peer) => self.on_rejection_expired(peer),
+
             TaskEvent::Relay(relay) => self.find_relay(relay),
             TaskEvent::RelayFound(relay, found) => self.dial_relay(relay, found),
+
             TaskEvent::ReloadAllowList => self.enforce_allow_list(),
             TaskEvent::CheckKeys => self.check_keys(),
             TaskEvent::Reauthenticated { peer, has_key } => self.on_reauthenticated(peer, has_key),
@@ -397,12 +413,14 @@ impl Node {
     /// Removes a link from the link tables.
     fn take(&mut self, link: LinkId) -> Option<Open> {
         let open = self.links.remove(&link)?;
+
         if let Some(links) = self.by_peer.get_mut(&open.peer) {
             links.remove(&(open.is_relayed, link));
             if links.is_empty() {
                 self.by_peer.remove(&open.peer);
             }
         }
+
         self.count_links();
         Some(open)
     }
@@ -418,7 +436,7 @@ impl Node {
 
     fn count_links(&self) {
         let links = self.links.len() as u64;
-        self.shared.counters.note(|it| it.links = links);
+        self.shared.counters.note(|traffic| traffic.links = links);
         self.ways.trust(self.by_peer.keys().copied());
     }
 

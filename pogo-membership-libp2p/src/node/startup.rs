@@ -81,15 +81,18 @@ pub(super) async fn open_checking(
     let key = hold_key(&config).await.map_err(|error| misconfigured(error.to_string()))?;
     let me = Identity::of(&key.keypair).map_err(|error| misconfigured(error.to_string()))?;
     gather_entropy();
+
     let counters = Arc::new(Counters::default());
     let (sender, arrivals) = mpsc::unbounded_channel();
     let shared = Shared::new(sender, Arc::clone(&counters));
+
     let mut swarm = swarm(&key, &config, &shared, users)?;
     for addr in &config.listen {
         listen(addr, |addr| swarm.listen_on(addr))
             .await
             .map_err(|error| misconfigured(format!("cannot listen on {addr}: {error}")))?;
     }
+
     let engine = Config {
         backend: NAME,
         me: me.engine(start.bits()),
@@ -103,11 +106,13 @@ pub(super) async fn open_checking(
             names: config.allow.as_ref().map_or_default(AllowList::names),
         },
     };
+
     let mut network = node(swarm, key, me, config, cluster, shared, arrivals).await?;
     let published = network.places.published.subscribe();
     let ways = Arc::clone(&network.ways);
     network.spawn(Arc::clone(&ways).accept_loop());
     network.begin_key_checks();
+
     Ok(Opened { network, engine, gauges: Gauges { identity: me, published, counters, ways } })
 }
 
@@ -120,7 +125,8 @@ fn gather_entropy() {
 
 async fn hold_key(config: &Libp2pConfig) -> Result<PeerKey, PeerKeyError> {
     let Some(file) = &config.key else { return Ok(PeerKey::ephemeral()) };
-    let waiting = async {
+
+    let hold_when_free = async {
         loop {
             match PeerKey::hold(file) {
                 Err(PeerKeyError::InUse { .. }) => sleep(KEY_LOCK_TIMEOUT / 100).await,
@@ -128,8 +134,10 @@ async fn hold_key(config: &Libp2pConfig) -> Result<PeerKey, PeerKeyError> {
             }
         }
     };
-    match timeout(KEY_LOCK_TIMEOUT, waiting).await {
+
+    match timeout(KEY_LOCK_TIMEOUT, hold_when_free).await {
         Ok(held) => held,
+        // Unlike the timeout, a last attempt gives an error that names the file and the remedy.
         Err(_elapsed) => PeerKey::hold(file),
     }
 }
@@ -142,25 +150,28 @@ fn swarm(
 ) -> Result<Swarm<Behaviour>, MembershipError> {
     let outside = !config.listen.iter().all(is_loopback);
     let wanted = Wanted { outside, relay: config.serves, mdns: config.mdns };
-    let broken = |error: &dyn std::error::Error| misconfigured(error.to_string());
-    let noise = noise::Config::new(&key.keypair).map_err(|error| broken(&error))?;
+
+    let setup_error = |error: &dyn std::error::Error| misconfigured(error.to_string());
+    let noise = noise::Config::new(&key.keypair).map_err(|error| setup_error(&error))?;
     let metered = MeteredNoise { noise, events: shared.arrivals.clone() };
-    let built = SwarmBuilder::with_existing_identity(key.keypair.clone())
+
+    let builder = SwarmBuilder::with_existing_identity(key.keypair.clone())
         .with_tokio()
         .with_other_transport(|key| tcp_and_quic(key, metered, users))
-        .map_err(|error| broken(&error))?
+        .map_err(|error| setup_error(&error))?
         .with_relay_client(noise::Config::new, yamux::Config::default)
-        .map_err(|error| broken(&error))?
+        .map_err(|error| setup_error(&error))?
         .with_behaviour(|key, relayed| {
             Ok(Behaviour::new(key, relayed, Arc::clone(&shared.counters), wanted)?)
         })
-        .map_err(|error| broken(&error))?
-        .with_swarm_config(|it| {
-            it.with_idle_connection_timeout(HANDSHAKE_TIMEOUT)
+        .map_err(|error| setup_error(&error))?
+        .with_swarm_config(|swarm_config| {
+            swarm_config
+                .with_idle_connection_timeout(HANDSHAKE_TIMEOUT)
                 .with_substream_upgrade_protocol_override(Version::V1Lazy)
         })
         .with_connection_timeout(HANDSHAKE_TIMEOUT);
-    Ok(built.build())
+    Ok(builder.build())
 }
 
 async fn node(
@@ -179,6 +190,7 @@ async fn node(
     timeout(LISTENING, listening).await.map_err(|_elapsed| {
         misconfigured("the system has no address to listen on: is its network up?".to_owned())
     })?;
+
     let listens: Vec<String> = config.listen.iter().map(ToString::to_string).collect();
     tracing::info!(target: LOG, %cluster, ?listens, peer = %me, "libp2p started");
     if config.is_open() && !config.listen.iter().all(is_loopback) {
@@ -187,7 +199,8 @@ async fn node(
             "any peer that can connect may join the cluster: set `allow` or `psk` to restrict access"
         );
     }
-    let reviews = config.allow.is_some();
+
+    let has_allow_list = config.allow.is_some();
     let ways = Arc::new(CallTransport::new(swarm.behaviour().calls.new_control()));
     let mut node = Node {
         swarm,
@@ -217,11 +230,13 @@ async fn node(
         tasks: JoinSet::new(),
         streams: JoinSet::new(),
     };
+
     node.advertise_addresses();
     node.begin_relays();
-    if reviews {
+    if has_allow_list {
         node.schedule(ALLOW_LIST_INTERVAL, TaskEvent::ReloadAllowList);
     }
+
     Ok(node)
 }
 
@@ -248,6 +263,7 @@ impl Node {
     /// file.
     pub(super) fn refresh_list(&mut self) -> bool {
         let Some(list) = self.allow.as_mut() else { return false };
+
         match list.renewed() {
             None => false,
             Some(Ok(renewed)) => {

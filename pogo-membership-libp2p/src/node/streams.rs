@@ -87,13 +87,15 @@ impl NetworkBehaviour for Behaviour {
     ) -> Result<(), ConnectionDenied> {
         // Skip relayed connections, which all have the relay's address.
         let Some(ip) = remote.ip_addr().filter(|_| !is_relayed(remote)) else { return Ok(()) };
-        if self.unauthenticated.values().filter(|it| **it == ip).count()
-            >= MAX_UNAUTHENTICATED_PER_IP
+
+        let from_same_ip = self.unauthenticated.values().filter(|other| **other == ip).count();
+        if from_same_ip >= MAX_UNAUTHENTICATED_PER_IP
             && !pogo_core::mutant::is_mutated("unauthenticated connections are not counted")
         {
-            self.counters.note(|it| it.crowded_out += 1);
+            self.counters.note(|traffic| traffic.crowded_out += 1);
             return Err(ConnectionDenied::new(Crowded));
         }
+
         self.unauthenticated.insert(connection, ip);
         Ok(())
     }
@@ -141,7 +143,9 @@ impl NetworkBehaviour for Behaviour {
         _cx: &mut Context<'_>,
     ) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         // No waker is needed: only the swarm adds events, and it polls afterwards.
-        self.opened.pop_front().map_or(Poll::Pending, |it| Poll::Ready(ToSwarm::GenerateEvent(it)))
+        self.opened
+            .pop_front()
+            .map_or(Poll::Pending, |opened| Poll::Ready(ToSwarm::GenerateEvent(opened)))
     }
 }
 
@@ -178,10 +182,12 @@ impl ConnectionHandler for Handler {
         if let Some(made) = self.made.take() {
             return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(made));
         }
+
         if std::mem::take(&mut self.opens) {
             let protocol = Self::protocol();
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
+
         // No waker is needed: the handler is polled after every connection event.
         Poll::Pending
     }
