@@ -21,6 +21,7 @@ const SPEAKER: [u8; 32] = [7; 32];
 pub fn frame(bytes: &[u8]) {
     let Ok(peer) = Identity::from_key(SPEAKER) else { return };
     let mut reader = Reader { peer };
+
     let mut rest = bytes;
     while let Some((header, tail)) = rest.split_first_chunk::<FRAME_HEADER>() {
         let Ok(length) = reader.length(*header) else { break };
@@ -28,16 +29,18 @@ pub fn frame(bytes: &[u8]) {
         drop(reader.decode(&mut frame.to_vec()));
         rest = tail;
     }
+
     let Ok(payload) = wire::read(bytes) else { return };
     let mut written = Vec::new();
-    let done = match &payload {
+    let encoded = match &payload {
         Payload::Message(message) => Writer.encode(message, &mut written),
         Payload::Datagram(packet) => wire::datagram(packet, &mut written),
-        Payload::Places(places) => wire::places(places, &mut written),
+        Payload::Places(records) => wire::places(records, &mut written),
     };
-    assert_eq!(done, Ok(()), "{payload:?}");
-    let again = written.get(FRAME_HEADER..).map(wire::read);
-    assert_eq!(again.as_ref(), Some(&Ok(payload)));
+    assert_eq!(encoded, Ok(()), "{payload:?}");
+
+    let reread = written.get(FRAME_HEADER..).map(wire::read);
+    assert_eq!(reread.as_ref(), Some(&Ok(payload)));
 }
 
 /// Checks decoding of `bytes` as a handshake message.
@@ -49,12 +52,13 @@ pub fn handshake(bytes: &[u8]) {
 pub fn allow_list(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     let Ok(peers) = allow_list::parse(text) else { return };
+
     let line = |(peer, name): (&Identity, &Option<_>)| match name {
         Some(name) => format!("{peer} {name}\n"),
         None => format!("{peer}\n"),
     };
-    let again: String = peers.iter().map(line).collect();
-    assert_eq!(allow_list::parse(&again), Ok(peers));
+    let written: String = peers.iter().map(line).collect();
+    assert_eq!(allow_list::parse(&written), Ok(peers));
 }
 
 /// Checks parsing of `bytes` as a URL. Skips URLs that would cause a file read.

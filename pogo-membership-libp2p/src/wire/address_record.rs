@@ -35,8 +35,11 @@ impl AddressRecord {
         version: u64,
         addresses: &[Multiaddr],
     ) -> Option<Self> {
-        let addresses = addresses.iter().map(Multiaddr::to_vec);
-        let addresses = addresses.filter(|it| it.len() <= MAX_BYTES).take(MAX_ENTRIES).collect();
+        // Peers treat a record that exceeds the limits as forged.
+        let encoded = addresses.iter().map(Multiaddr::to_vec);
+        let addresses =
+            encoded.filter(|bytes| bytes.len() <= MAX_BYTES).take(MAX_ENTRIES).collect();
+
         let mut address_record = Self { peer, version, addresses, signature: Vec::new() };
         address_record.signature = key.sign(&address_record.signed()?).ok()?;
         Some(address_record)

@@ -70,6 +70,7 @@ impl SecurityContext {
     /// Returns the connected peers whose key has been removed, and forgets disconnected peers.
     pub(crate) fn peers_with_removed_key(&self, connected: &BTreeSet<Identity>) -> Vec<Identity> {
         let keys = self.keys();
+
         let mut peers = lock(&self.peer_keys);
         peers.retain(|peer, _| connected.contains(peer));
         peers.iter().filter(|(_, key)| !keys.contains(key)).map(|(peer, _)| *peer).collect()
@@ -181,27 +182,32 @@ pub(crate) async fn run_handshake(
     };
     write_message(stream, &mine).await?;
     let theirs: Hello = read_message(stream).await?;
+
     let reject_reason = reject_reason(&mine, &theirs, admits);
-    let prove = |(one, its), (two, others)| proof(security, (one, its), (two, others));
     let answer = reject_reason.map_or_else(
-        || Answer::Welcome(prove((me, &mine.nonce), (other, &theirs.nonce))),
+        || Answer::Welcome(proof(security, (me, &mine.nonce), (other, &theirs.nonce))),
         Answer::No,
     );
     write_message(stream, &answer).await?;
     let their_answer: Answer = read_message(stream).await?;
+
     if let Some(reject_reason) = reject_reason {
         return Err(HandshakeError::Refused(reject_reason));
     }
-    let given = match their_answer {
+    let their_proof = match their_answer {
         Answer::No(reject_reason) => return Err(HandshakeError::Rejected(reject_reason)),
         Answer::Welcome(given) => given,
     };
-    let is_right =
-        authenticate(security, (other, &theirs.nonce), (me, &mine.nonce), given.as_ref());
-    let verdict = if is_right { Answer::Welcome(None) } else { Answer::No(RejectReason::Key) };
+
+    // Each side accepts any of its own keys, so one HMAC can pass while the other fails.
+    // The verdicts give both sides the same result.
+    let is_authentic =
+        authenticate(security, (other, &theirs.nonce), (me, &mine.nonce), their_proof.as_ref());
+    let verdict = if is_authentic { Answer::Welcome(None) } else { Answer::No(RejectReason::Key) };
     write_message(stream, &verdict).await?;
+
     match read_message(stream).await? {
-        _ if !is_right => Err(HandshakeError::Refused(RejectReason::Key)),
+        _ if !is_authentic => Err(HandshakeError::Refused(RejectReason::Key)),
         Answer::No(reject_reason) => Err(HandshakeError::Rejected(reject_reason)),
         Answer::Welcome(_) => Ok(()),
     }
@@ -225,13 +231,13 @@ fn reject_reason(mine: &Hello, theirs: &Hello, admits: bool) -> Option<RejectRea
 fn mac(
     security: &SecurityContext,
     key: &Key,
-    (prover, its): (Identity, &Nonce),
-    (other, others): (Identity, &Nonce),
+    (prover, prover_nonce): (Identity, &Nonce),
+    (other, other_nonce): (Identity, &Nonce),
 ) -> Option<Hmac<Sha256>> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key.bytes()).ok()?;
-    for part in
-        [PURPOSE, &prover.key(), &other.key(), its, others, security.cluster.as_str().as_bytes()]
-    {
+
+    let cluster = security.cluster.as_str().as_bytes();
+    for part in [PURPOSE, &prover.key(), &other.key(), prover_nonce, other_nonce, cluster] {
         mac.update(part);
     }
     Some(mac)
@@ -254,24 +260,30 @@ fn authenticate(
     given: Option<&Proof>,
 ) -> bool {
     let Some(given) = given else { return !security.is_keyed() };
-    let matches = |key: &Key| {
+
+    let verifies = |key: &Key| {
         mac(security, key, prover, other).is_some_and(|mac| mac.verify_slice(given).is_ok())
     };
-    let Some(key) = security.keys().into_iter().find(matches) else { return false };
+    let Some(key) = security.keys().into_iter().find(verifies) else { return false };
+
+    // If this key is removed later, the peer must authenticate again.
     lock(&security.peer_keys).insert(prover.0, key);
     true
 }
 
 async fn write_message<T: Serialize>(
     stream: &mut (impl AsyncWrite + Unpin),
-    what: &T,
+    message: &T,
 ) -> io::Result<()> {
+    // The first two bytes are for the length, which is known only after encoding.
     let mut payload = vec![0; 2];
-    encode(what, &mut payload).map_err(io::Error::other)?;
+    encode(message, &mut payload).map_err(io::Error::other)?;
+
     let length = u16::try_from(payload.len() - 2).map_err(io::Error::other)?;
     if let Some(header) = payload.first_chunk_mut() {
         *header = length.to_le_bytes();
     }
+
     stream.write_all(&payload).await?;
     stream.flush().await
 }
@@ -283,6 +295,7 @@ async fn read_message<T: DeserializeOwned>(
     if length > MAX_BYTES {
         return Err(HandshakeError::Foreign(Refusal::Oversized));
     }
+
     let mut payload = vec![0; length];
     stream.read_exact(&mut payload).await?;
     decode(&payload).map_err(HandshakeError::Foreign)
@@ -290,17 +303,20 @@ async fn read_message<T: DeserializeOwned>(
 
 /// Asserts that any handshake message decoded from the bytes survives a round trip.
 pub(crate) fn assert_stable(payload: &[u8]) {
-    fn again<T: Serialize + DeserializeOwned>(payload: &[u8]) {
+    fn round_trip<T: Serialize + DeserializeOwned>(payload: &[u8]) {
         let Ok(message) = decode::<T>(payload) else { return };
+
         let mut once = Vec::new();
         let mut twice = Vec::new();
         let written = encode(&message, &mut once);
-        let read = decode::<T>(&once).and_then(|it| encode(&it, &mut twice));
-        assert_eq!((written, read), (Ok(()), Ok(())));
+        let rewritten = decode::<T>(&once).and_then(|decoded| encode(&decoded, &mut twice));
+
+        assert_eq!((written, rewritten), (Ok(()), Ok(())));
         assert_eq!(once, twice);
     }
-    again::<Hello>(payload);
-    again::<Answer>(payload);
+
+    round_trip::<Hello>(payload);
+    round_trip::<Answer>(payload);
 }
 
 /// Returns one encoded sample of each handshake message.

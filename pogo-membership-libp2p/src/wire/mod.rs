@@ -70,19 +70,23 @@ struct Signatures<B> {
 
 /// Appends a frame.
 fn frame(frame: &FrameRef<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
+    // The header holds the length, which is known only after encoding.
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEADER]);
+
     let framed = encode(frame, out).and_then(|()| {
         let (header, payload) = out
             .get_mut(start..)
-            .and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>())
+            .and_then(|appended| appended.split_first_chunk_mut::<FRAME_HEADER>())
             .ok_or(Refusal::Truncated)?;
         if payload.len() > MAX_MESSAGE {
             return Err(Refusal::Oversized);
         }
+
         *header = u32::try_from(payload.len()).map_err(|_error| Refusal::Oversized)?.to_le_bytes();
         Ok(())
     });
+
     if framed.is_err() {
         out.truncate(start);
     }
@@ -129,17 +133,20 @@ impl Encoder for Writer {
 impl<'a> Signatures<&'a [u8]> {
     fn of(delta: &'a Delta) -> Self {
         let mut all = Vec::new();
-        let mut of = Vec::new();
+        let mut indices = Vec::new();
         let mut last: Option<(&RecordSignature, u32)> = None;
         let mut known: BTreeMap<&[u8], u32> = BTreeMap::new();
-        let changes = delta.members.iter().flat_map(|it| &it.changes).map(|it| &it.proof);
-        for proof in std::iter::once(&delta.proof).chain(changes) {
+
+        let changes = delta.members.iter().flat_map(|member| &member.changes);
+        let change_proofs = changes.map(|change| &change.proof);
+        for proof in std::iter::once(&delta.proof).chain(change_proofs) {
             let Some(proof) = proof else {
-                of.push(0);
+                indices.push(0);
                 continue;
             };
+
             // Changes that share a signature are usually adjacent, so try the previous one first.
-            let number = match last.filter(|(it, _)| it.is(proof)) {
+            let number = match last.filter(|(previous, _)| previous.is(proof)) {
                 Some((_, number)) => number,
                 None => *known.entry(proof.bytes()).or_insert_with(|| {
                     all.push(proof.bytes());
@@ -147,9 +154,10 @@ impl<'a> Signatures<&'a [u8]> {
                 }),
             };
             last = Some((proof, number));
-            of.push(number);
+            indices.push(number);
         }
-        Self { all, of }
+
+        Self { all, of: indices }
     }
 }
 
@@ -199,20 +207,20 @@ impl Signatures<Vec<u8>> {
     fn join(self, mut delta: Delta) -> Result<Delta, Refusal> {
         let all: Vec<RecordSignature> =
             self.all.iter().map(|bytes| RecordSignature::new(bytes)).collect();
-        let mut of = self.of.into_iter();
-        let changes = delta.members.iter_mut().flat_map(|it| &mut it.changes);
-        let changes = changes.map(|it| &mut it.proof);
-        for its in std::iter::once(&mut delta.proof).chain(changes) {
-            let number = usize::try_from(of.next().ok_or(Refusal::Malformed)?);
+        let mut indices = self.of.into_iter();
+
+        let changes = delta.members.iter_mut().flat_map(|member| &mut member.changes);
+        let change_proofs = changes.map(|change| &mut change.proof);
+        for proof in std::iter::once(&mut delta.proof).chain(change_proofs) {
+            let number = usize::try_from(indices.next().ok_or(Refusal::Malformed)?);
             let number = number.map_err(|_error| Refusal::Malformed)?;
-            *its = match number.checked_sub(1) {
+            *proof = match number.checked_sub(1) {
                 None => None,
-                Some(address_record) => {
-                    Some(all.get(address_record).ok_or(Refusal::Malformed)?.clone())
-                }
+                Some(index) => Some(all.get(index).ok_or(Refusal::Malformed)?.clone()),
             };
         }
-        if of.next().is_some() { Err(Refusal::Malformed) } else { Ok(delta) }
+
+        if indices.next().is_some() { Err(Refusal::Malformed) } else { Ok(delta) }
     }
 }
 

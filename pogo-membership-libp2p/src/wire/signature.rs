@@ -40,6 +40,7 @@ impl Signer for RecordSigner {
     fn sign(&self, owner: PeerId, number: u64, changes: &[Written<'_>]) -> RecordSignature {
         let digests = changes.iter().flat_map(|change| digest_of(owner, change));
         let payload: Vec<u8> = number.to_le_bytes().into_iter().chain(digests).collect();
+
         // Ed25519 signing cannot fail, and an empty signature would fail verification anyway.
         let signature = self.keypair.sign(&signed(owner, &payload)).unwrap_or_default();
         RecordSignature::new(&[&self.me.key()[..], &signature, &payload].concat())
@@ -69,13 +70,15 @@ impl Verified {
         let (key, rest) = proof.bytes().split_first_chunk::<KEY>()?;
         let (signature, payload) = rest.split_first_chunk::<SIGNATURE>()?;
         let (number, digests) = payload.split_first_chunk::<NUMBER>()?;
-        let is_owners = Identity::from_key(*key).is_ok_and(|it| it.has(owner));
+
+        let is_owners_key = Identity::from_key(*key).is_ok_and(|signer| signer.has(owner));
         let is_signed = || {
             PublicKey::try_from_bytes(key)
                 .is_ok_and(|key| key.verify(&signed(owner, payload), signature))
         };
+
         let (digests, []) = digests.as_chunks::<DIGEST>() else { return None };
-        (is_owners && is_signed()).then(|| Self {
+        (is_owners_key && is_signed()).then(|| Self {
             by: proof.clone(),
             number: u64::from_le_bytes(*number),
             digests: digests.iter().copied().collect(),
@@ -85,16 +88,20 @@ impl Verified {
 
 /// Returns whether the owner signed the delta's target version and every change in it.
 pub(crate) fn check(delta: &Delta) -> bool {
-    let reached = delta.proof.as_ref().and_then(|proof| Verified::new(delta.owner, proof));
-    if reached.as_ref().is_none_or(|it| it.number != delta.to) {
+    let target = delta.proof.as_ref().and_then(|proof| Verified::new(delta.owner, proof));
+    if target.as_ref().is_none_or(|verified| verified.number != delta.to) {
         return false;
     }
-    let mut known = reached;
+
+    // Changes that share a signature are usually adjacent, so keep the last one that was verified.
+    let mut last = target;
     delta.members.iter().flat_map(MemberChanges::written).all(|(change, proof)| {
         let Some(proof) = proof else { return false };
-        if !known.as_ref().is_some_and(|it| it.by.is(proof)) {
-            known = Verified::new(delta.owner, proof);
+        if !last.as_ref().is_some_and(|verified| verified.by.is(proof)) {
+            last = Verified::new(delta.owner, proof);
         }
-        known.as_ref().is_some_and(|it| it.digests.contains(&digest_of(delta.owner, &change)))
+
+        last.as_ref()
+            .is_some_and(|verified| verified.digests.contains(&digest_of(delta.owner, &change)))
     })
 }
