@@ -82,6 +82,7 @@ impl FromStr for PeerAddress {
                 Err(_) => Self::Named { host, rest },
             });
         }
+
         let addr = multiaddress(text)?;
         let mut parts = addr.iter();
         let name = match parts.next() {
@@ -93,6 +94,7 @@ impl FromStr for PeerAddress {
                 return Err(AddressError::new(text, ", as it does not start with a host"));
             }
         };
+
         let rest: Multiaddr = parts.collect();
         let port = port(&rest);
         Ok(Self::Named { host: HostPort { host: name, port }, rest })
@@ -124,9 +126,10 @@ pub(crate) fn is_quic(addr: &Multiaddr) -> bool {
 fn multiaddress(text: &str) -> Result<Multiaddr, AddressError> {
     let addr: Multiaddr = text
         .parse()
-        .map_err(|fault: multiaddr::Error| AddressError::new(text, format!(", as {fault}")))?;
-    let parts: Vec<Protocol<'_>> = addr.iter().skip(1).take(2).collect();
-    match parts.as_slice() {
+        .map_err(|error: multiaddr::Error| AddressError::new(text, format!(", as {error}")))?;
+
+    let after_host: Vec<Protocol<'_>> = addr.iter().skip(1).take(2).collect();
+    match after_host.as_slice() {
         [Protocol::Tcp(_)]
         | [Protocol::Tcp(_), Protocol::P2p(_)]
         | [Protocol::Udp(_), Protocol::QuicV1] => Ok(addr),
@@ -139,19 +142,22 @@ fn multiaddress(text: &str) -> Result<Multiaddr, AddressError> {
 /// Parses comma-separated listen addresses. `HOST:PORT` expands to both TCP and QUIC.
 pub(crate) fn listen(text: &str) -> Result<Vec<Multiaddr>, AddressError> {
     let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
-    let mut all = Vec::new();
+
+    let mut addrs = Vec::new();
     for text in texts {
         if text.starts_with('/') {
             let addr = multiaddress(text)?;
-            if addr.ip_addr().is_none() || addr.iter().any(|it| matches!(it, Protocol::P2p(_))) {
+            if addr.ip_addr().is_none() || addr.iter().any(|part| matches!(part, Protocol::P2p(_)))
+            {
                 return Err(AddressError::new(
                     text,
                     ", as a local IP address without a peer id is required",
                 ));
             }
-            all.push(addr);
+            addrs.push(addr);
             continue;
         }
+
         let host: HostPort =
             text.trim_end_matches('/').parse().map_err(|_error| AddressError::new(text, ""))?;
         let ips: Vec<IpAddr> = match host.host.to_ascii_lowercase().as_str() {
@@ -162,16 +168,18 @@ pub(crate) fn listen(text: &str) -> Result<Vec<Multiaddr>, AddressError> {
                 AddressError::new(text, ", as a local IP address is required (0.0.0.0 for all)")
             })?],
         };
+
         for ip in ips {
             let ip = Multiaddr::from(ip);
-            all.push(ip.clone().with(Protocol::Tcp(host.port())));
-            all.push(ip.with(Protocol::Udp(host.port())).with(Protocol::QuicV1));
+            addrs.push(ip.clone().with(Protocol::Tcp(host.port())));
+            addrs.push(ip.with(Protocol::Udp(host.port())).with(Protocol::QuicV1));
         }
     }
-    if all.is_empty() {
+
+    if addrs.is_empty() {
         return Err(AddressError::new(text, ""));
     }
-    Ok(all)
+    Ok(addrs)
 }
 
 #[cfg(test)]

@@ -76,9 +76,10 @@ impl AllowList {
     /// Returns an [`AllowError`] if the file is unreadable, invalid or empty.
     pub fn read(path: &Path) -> Result<Self, AllowError> {
         // Get the modification time first, so that a concurrent edit triggers a later reload.
-        let changed = changed(path);
+        let modified = changed(path);
         let text = BackendUrl::read_text(path, FILE_BYTES)
             .map_err(|source| AllowError::Unreadable { path: path.to_owned(), source })?;
+
         let peers = parse(&text).map_err(|(line, fault)| AllowError::Line {
             path: path.to_owned(),
             line,
@@ -87,7 +88,8 @@ impl AllowList {
         if peers.is_empty() {
             return Err(AllowError::Empty { path: path.to_owned() });
         }
-        Ok(Self { peers, file: Some((path.to_owned(), changed)) })
+
+        Ok(Self { peers, file: Some((path.to_owned(), modified)) })
     }
 
     /// Returns whether `peer` is on the list.
@@ -102,13 +104,14 @@ impl AllowList {
 
     /// Reloads the list if its file has changed since the last read.
     pub(crate) fn renewed(&mut self) -> Option<Result<Self, AllowError>> {
-        let (path, last) = self.file.as_mut()?;
-        let changed = changed(path);
-        if changed == *last {
+        let (path, last_modified) = self.file.as_mut()?;
+        let modified = changed(path);
+        if modified == *last_modified {
             return None;
         }
+
         // Do not retry an invalid file until it changes again.
-        *last = changed;
+        *last_modified = modified;
         Some(Self::read(path))
     }
 }
@@ -122,17 +125,20 @@ pub(crate) type LineError = (usize, String);
 pub(crate) fn parse(text: &str) -> Result<BTreeMap<Identity, Option<MemberName>>, LineError> {
     let mut peers = BTreeMap::new();
     let mut owners = BTreeMap::new();
+
     for (line, text) in (1..).zip(text.lines()) {
-        let text = text.split('#').next().unwrap_or_default();
-        let mut words = text.split([' ', '\t', ',']).filter(|word| !word.trim().is_empty());
+        let uncommented = text.split('#').next().unwrap_or_default();
+        let mut words = uncommented.split([' ', '\t', ',']).filter(|word| !word.trim().is_empty());
         let Some(id) = words.next() else { continue };
+
         let peer: Identity =
-            id.parse().map_err(|fault: NoIdentity| (line, format!("{id:?} {fault}")))?;
+            id.parse().map_err(|error: NoIdentity| (line, format!("{id:?} {error}")))?;
         let name = words.next().map(MemberName::new).transpose();
-        let name = name.map_err(|fault| (line, fault.to_string()))?;
+        let name = name.map_err(|error| (line, error.to_string()))?;
         if let Some(word) = words.next() {
             return Err((line, format!("unexpected {word:?} after the peer id and name")));
         }
+
         if let Some(name) = &name
             && owners.insert(name.clone(), peer).is_some_and(|owner| owner != peer)
         {
@@ -140,6 +146,7 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<Identity, Option<MemberName>>
         }
         peers.insert(peer, name);
     }
+
     Ok(peers)
 }
 

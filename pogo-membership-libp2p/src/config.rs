@@ -114,6 +114,7 @@ impl Libp2pConfig {
         let listen = listen(addresses)
             .map_err(|source| ConfigError::Address { setting: "listen address", source })?;
         let is_local = listen.iter().all(is_loopback);
+
         Ok(Self {
             listen,
             bootstrap: Vec::new(),
@@ -285,6 +286,7 @@ impl Libp2pConfig {
         if self.has_access_policy() {
             return Ok(());
         }
+
         // A member on loopback would also dial the peers that it discovers on other machines.
         if self.mdns {
             return Err(ConfigError::UnprotectedDiscovery);

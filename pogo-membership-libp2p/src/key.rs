@@ -104,9 +104,11 @@ impl PeerKey {
                 .map_err(|source| PeerKeyError::Unwritable { path: path.to_owned(), source })?;
             tracing::info!(target: LOG, file = %path.display(), "generated an identity key for this member");
         }
+
         let keypair = read(path)?;
         let file = File::open(path)
             .map_err(|source| PeerKeyError::Unreadable { path: path.to_owned(), source })?;
+
         // Continue without a lock if the file system does not support locking.
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => Err(PeerKeyError::InUse { path: path.to_owned() }),
@@ -129,6 +131,7 @@ fn read(path: &Path) -> Result<Keypair, PeerKeyError> {
         }
         Err(source) => return Err(PeerKeyError::Unreadable { path: path(), source }),
     };
+
     let text = BackendUrl::plain(&text);
     let Some(secret) = text.strip_prefix(KIND) else {
         let is_shared = Key::from_text(text).is_ok();
@@ -139,6 +142,7 @@ fn read(path: &Path) -> Result<Keypair, PeerKeyError> {
             PeerKeyError::Malformed { path }
         });
     };
+
     let secret =
         Key::from_text(secret).map_err(|_error| PeerKeyError::Malformed { path: path() })?;
     Keypair::ed25519_from_bytes(*secret.bytes())
@@ -149,21 +153,25 @@ fn read(path: &Path) -> Result<Keypair, PeerKeyError> {
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
-    let draft = path.with_file_name(name);
+    let temporary = path.with_file_name(name);
+
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&draft)?;
+    let mut file = options.open(&temporary)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    let linked = written.and_then(|()| match fs::hard_link(&draft, path) {
+
+    // Unlike a rename, a hard link does not replace an existing key.
+    let linked = written.and_then(|()| match fs::hard_link(&temporary, path) {
         // Another process created the file first, so use its key.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => fs::rename(&draft, path),
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => fs::rename(&temporary, path),
         linked => linked,
     });
+
     // The temporary file is already gone if it was renamed.
-    drop(fs::remove_file(&draft));
+    drop(fs::remove_file(&temporary));
     linked
 }
 

@@ -94,9 +94,10 @@ impl Endpoint {
 
     fn of((settings, transport): driver::RunningTransport<Node>) -> Self {
         let gauges = transport.gauges();
-        let fixed = settings.config.listen.iter().all(has_port);
+        let has_fixed_ports = settings.config.listen.iter().all(has_port);
+
         Self {
-            has_chosen_ports: !fixed,
+            has_chosen_ports: !has_fixed_ports,
             cluster: settings.cluster,
             identity: gauges.identity,
             addresses: gauges.published.borrow().iter().map(ToString::to_string).collect(),

@@ -57,29 +57,35 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, Ba
              `libp2p:///ip4/0.0.0.0/tcp/7947`",
         ));
     }
+
     let mut config = Libp2pConfig::new(url.rest()).map_err(|error| setting(&error))?;
     if let Some(peer_addresses) = url.take("bootstrap").or_else(|| url.take("seeds")) {
         config = config.bootstrap(parts(&peer_addresses)).map_err(|error| setting(&error))?;
     }
+
     let (name, naming) = url.member()?;
     let files = ["key", "allow", "psk", "data"].map(|parameter| url.take_path(parameter));
     let timing = url.choice("preset", &PRESETS)?;
     config.failover = url.failover(crate::config::SHORTEST_FAILOVER)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());
+
     if let Some(addresses) = url.take("advertise") {
         config = config.advertise(parts(&addresses)).map_err(|error| setting(&error))?;
     }
     if let Some(relays) = url.take("relay") {
         config = relay(config, &relays)?;
     }
+
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let open = url.choice("open", &[("yes", true)])?;
     let mdns = url.choice("mdns", &[("yes", true)])?;
+
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     config.accepts_loss = url.accepts_loss()?;
     if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
         config = config.non_voter();
     }
+
     // Report misspelled parameters before trying to read any file.
     url.finish()?;
 
@@ -94,6 +100,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, Ba
         config = config.mdns();
     }
     config = with_files(config, files)?;
+
     config.check().map_err(|error| setting(&error))?;
     Ok(UrlSettings { config, cluster: ClusterName::new(cluster)?, name, naming })
 }
@@ -110,6 +117,7 @@ fn with_files(
             return Err(setting(&format!("`{name}` is empty: set it to a path")));
         }
     }
+
     let [key, allow, psk, data] = files;
     if let Some(file) = key {
         config = config.key_file(file);
@@ -122,6 +130,7 @@ fn with_files(
         let keys = KeyRing::watch(file).map_err(|error| setting(&error))?;
         config = config.pre_shared_keys(keys);
     }
+
     Ok(match data {
         Some(dir) => config.data(dir),
         None => config,
