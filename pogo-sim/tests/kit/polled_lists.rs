@@ -12,7 +12,7 @@ use pogo_core::{
     node::{ChildInfo, Listing},
     random::Rng,
     runtime::{
-        ChildContext, ChildError, ChildKinds, Exit,
+        ApplyError, ApplyOptions, ChildContext, ChildError, ChildKinds, Exit,
         internal::{self, poll_list},
     },
     spec::{Args, ChildSpec},
@@ -202,6 +202,31 @@ impl Service {
         assert_eq!(poller.unhealthy, None);
     }
 
+    /// Returns the revision of the stored manifest, which a list without a revision gets in its error.
+    fn revision(&mut self) -> u64 {
+        let member = self.cluster.supervisor("m0").unwrap();
+        let mut options = ApplyOptions::default();
+        options.set = Some("feed".parse().unwrap());
+        options.dry_run = true;
+
+        match self.cluster.block_on(async move { member.apply([], &options).await }).unwrap() {
+            Err(ApplyError::RevisionConflict { current, .. }) => current,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Sets or removes a row, and returns the revision under which the workers follow it.
+    fn change_row(&mut self, key: usize, version: Option<usize>) -> u64 {
+        match version {
+            Some(version) => self.database.lock().unwrap().versions.insert(key, version),
+            None => self.database.lock().unwrap().versions.remove(&key),
+        };
+
+        self.cluster.run_for(10 * SECOND).unwrap();
+        self.assert_follows_the_list();
+        self.revision()
+    }
+
     /// Returns the reasons for which a child has been asked to stop.
     fn stops_of(&self, id: &str) -> Vec<&str> {
         let facts = self.cluster.trace().iter().map(|(_, fact)| fact);
@@ -239,6 +264,29 @@ fn workers_reach_the_latest_list_after_faults() {
 
         let stops = service.stops_of(BYSTANDER);
         assert!(!stops.contains(&"terminated") && !stops.contains(&"replaced"), "{stops:?}");
+    }
+}
+
+#[test]
+fn manifest_is_written_only_for_a_removal_or_by_a_new_poller() {
+    for backend in BACKENDS {
+        let mut service = Service::start(backend, 0);
+        let first = service.revision();
+
+        assert_eq!(service.change_row(1, Some(1)), first, "a changed row on {backend}");
+        assert_eq!(service.change_row(1, Some(0)), first, "a reverted row on {backend}");
+        assert_eq!(service.change_row(2, Some(0)), first, "an added row on {backend}");
+        assert_eq!(service.change_row(2, None), first, "a row outside the manifest on {backend}");
+        assert_eq!(service.change_row(1, None), first + 1, "a removed row on {backend}");
+
+        let holder = service.cluster.holders(POLLER).unwrap().remove(0);
+        service.cluster.crash(holder.as_str()).unwrap();
+        service.cluster.run_for(30 * SECOND).unwrap();
+        service.cluster.boot(holder.as_str()).unwrap();
+        service.cluster.run_for(30 * SECOND).unwrap();
+
+        assert_eq!(service.change_row(3, Some(0)), first + 2, "a new poller on {backend}");
+        assert_eq!(service.change_row(3, Some(1)), first + 2, "its next change on {backend}");
     }
 }
 

@@ -72,6 +72,15 @@ enum Problem {
     Stopped(#[from] Stopped),
 }
 
+/// What one run of a poller remembers between its polls.
+#[derive(Default)]
+struct Progress {
+    /// The list that this run has last applied in full, unless an attempt has failed since.
+    applied: Option<Manifest>,
+    /// The last revision that this run has begun.
+    own_revision: Option<u64>,
+}
+
 /// The code of the child that polls one list.
 pub(in crate::runtime) struct Poller {
     /// The kind of the listed children, which also names their set.
@@ -105,22 +114,23 @@ impl Poller {
         let member = cx.supervisor()?;
         let set: SetName = self.kind.as_str().parse()?;
         let mut caller = Caller::Declaration;
-        let mut applied = None;
+        let mut progress = Progress::default();
         let mut reported = None;
         let mut is_yielding = false;
         let mut retry = FIRST_RETRY;
         let mut requests = Requests::default();
 
         loop {
-            let outcome = self.poll(&member, &set, caller, &mut applied).await;
-            if applied.is_some() {
+            let outcome = self.poll(&member, &set, caller, &mut progress).await;
+            let is_applied = progress.applied.is_some();
+            if is_applied {
                 caller = Caller::Poller;
             }
 
             let was_yielding = is_yielding;
             is_yielding = matches!(outcome, Err(Problem::FixedList(_)));
             let mut problem = outcome.err().map(|error| error.to_string());
-            let superseded = applied.is_none().then_some("another poller has applied a list");
+            let superseded = (!is_applied).then_some("another poller has applied a list");
             requests.answer(problem.as_deref().or(superseded));
 
             if let Some(reason) = problem.take_if(|_| is_yielding).filter(|_| !was_yielding) {
@@ -133,7 +143,7 @@ impl Poller {
             }
 
             let mut delay = self.interval;
-            if reported.is_none() && applied.is_some() {
+            if reported.is_none() && is_applied {
                 retry = FIRST_RETRY;
             } else {
                 delay = delay.min(retry);
@@ -145,13 +155,13 @@ impl Poller {
         }
     }
 
-    /// Loads the list and applies it. `applied` is the list that this run has last applied in full, unless an attempt has failed since.
+    /// Loads the list and applies it.
     async fn poll(
         &self,
         member: &Supervisor<()>,
         set: &SetName,
-        caller: Caller,
-        applied: &mut Option<Manifest>,
+        mut caller: Caller,
+        progress: &mut Progress,
     ) -> Result<(), Problem> {
         // The revision is read before the query. A poller that is frozen in between thus cannot supersede its successor's list.
         let name = set.clone();
@@ -169,14 +179,23 @@ impl Poller {
         // This check follows the query, which may take long. A canary also shows in this way whether its query works.
         let name = set.clone();
         if let Some(declarer) = member.read(move |node| overriding_declarer(node, &name)).await? {
-            *applied = None;
+            *progress = Progress::default();
             return Err(Problem::FixedList(declarer));
         }
 
+        // Only the run that began a revision extends it. A successor begins another, and so supersedes a frozen poller.
         let mut ours =
             Manifest::new(stored.as_ref().map_or(0, |manifest| manifest.revision), &specs, &keep);
-        if !stored.is_some_and(|manifest| manifest.is_same_list(&ours)) {
-            ours.revision = ours.revision.saturating_add(1);
+        let mut own_revision = progress.own_revision;
+        match stored {
+            Some(stored) if own_revision == Some(stored.revision) && ours.extends(&stored) => {
+                caller = Caller::Extension;
+            }
+            Some(stored) if stored.is_same_list(&ours) => {}
+            Some(_) | None => {
+                ours.revision = ours.revision.saturating_add(1);
+                own_revision = Some(ours.revision);
+            }
         }
         let options = ApplyOptions {
             set: Some(set.clone()),
@@ -187,7 +206,7 @@ impl Poller {
         };
 
         // Applying a list reads all of its records from a store, which is too costly for every poll.
-        if applied.as_ref() == Some(&ours) {
+        if progress.applied.as_ref() == Some(&ours) {
             let specs = specs.clone();
             let options = options.clone();
             if member.read(move |node| is_in_effect(node, specs, options)).await? {
@@ -195,14 +214,14 @@ impl Poller {
             }
         }
 
-        *applied = None;
+        progress.applied = None;
         let is_empty = specs.is_empty() && options.keep.is_empty();
         match apply::run(member.access(), caller, specs, &options).await {
             Ok(report) if report.superseded_by.is_none() => {
                 if is_empty && !report.stopped.is_empty() {
                     warn_of_empty_list(set, report.stopped.len());
                 }
-                *applied = Some(ours);
+                *progress = Progress { applied: Some(ours), own_revision };
             }
             // Another poller has stored a list. The next poll continues from its revision.
             Ok(_) | Err(ApplyError::RevisionConflict { .. }) => {}

@@ -66,6 +66,14 @@ impl Manifest {
         self.revision == other.revision && self.entries == other.entries
     }
 
+    /// Returns whether this list has every child of `stored`, perhaps with another spec.
+    ///
+    /// Nothing extends an empty list, because its manifest keeps the states of all removed children.
+    pub(crate) fn extends(&self, stored: &Self) -> bool {
+        let has = |id| self.entries.binary_search_by_key(id, |(id, _)| *id).is_ok();
+        !stored.entries.is_empty() && stored.entries.iter().all(|(id, _)| has(id))
+    }
+
     /// Returns the write that replaces the record `stored`. Manifests are ordered by revision, then
     /// by `prunes`, then by a write counter. The highest revision therefore wins on every backend.
     pub(crate) fn to_put(&self, set: &SetName, stored: Option<Stamp>) -> Put {

@@ -226,6 +226,8 @@ pub(super) enum Caller {
     Declaration,
     /// A poller's later lists, which differ only because the data has changed.
     Poller,
+    /// Such a list that keeps the stored manifest and its revision, because it removes none of its children.
+    Extension,
 }
 
 /// Applies a list whose options are valid.

@@ -131,7 +131,7 @@ impl Apply<'_> {
     ///
     /// A poller compares its list again at every poll, so it needs only those that it is about to write.
     async fn keys_to_read(&self, specs: &[ChildSpec]) -> Result<Vec<Key>, Stopped> {
-        if self.caller != Caller::Poller {
+        if !matches!(self.caller, Caller::Poller | Caller::Extension) {
             return Ok(specs.iter().map(|spec| spec_key(&spec.id)).collect());
         }
 
@@ -166,6 +166,10 @@ impl Apply<'_> {
     /// Stores the list's manifest, if it has one. Returns `false` if the set has a newer revision, or if the list must wait.
     async fn store_manifest(&mut self, prunes: bool) -> Result<bool, ApplyError> {
         let Some(set) = &self.options.set else { return Ok(true) };
+        if self.caller == Caller::Extension {
+            return self.is_newest_known(set).await;
+        }
+
         let conflict = |current| Err(ApplyError::RevisionConflict { set: set.clone(), current });
 
         for _ in 0..MANIFEST_ATTEMPTS {
@@ -210,6 +214,15 @@ impl Apply<'_> {
         }
 
         Err(ApplyError::Backend(unavailable("other callers keep changing the set")))
+    }
+
+    /// Returns whether the local copy has no newer manifest. If it lags, the other members repair the list's writes (R34).
+    async fn is_newest_known(&mut self, set: &SetName) -> Result<bool, ApplyError> {
+        let name = set.clone();
+        let known = self.member.read(move |node| Some(node.manifest(&name)?.revision)).await?;
+
+        self.report.superseded_by = known.filter(|_| known > self.options.revision);
+        Ok(self.report.superseded_by.is_none())
     }
 
     /// Publishes that this process applies the set, so that no other list replaces this one without its agreement.
