@@ -346,6 +346,32 @@ async fn upgrade_from_each_version_keeps_records_and_rows() {
 }
 
 #[tokio::test]
+async fn migration_makes_the_requests_of_version_3_cheaper() {
+    const REPAIR_CONDITION: &str = r"prosrc ~ 'BEGIN\s+COMMIT;.*check_request_v3'";
+    // Another transaction has another virtual id.
+    const CONTINUES: &str = "DO $$ DECLARE \
+        id text := (SELECT virtualtransaction FROM pg_locks WHERE pid = pg_backend_pid() LIMIT 1); BEGIN \
+        CALL pogo.begin_v1(NULL); \
+        ASSERT id = (SELECT virtualtransaction FROM pg_locks WHERE pid = pg_backend_pid() LIMIT 1); END $$";
+    const METHODS: &str = "SELECT pg_column_compression(value) FROM pogo.records \
+        WHERE key IN ('after', 'before') ORDER BY key";
+    let server = PostgresServer::start().await;
+    let migration = Schema::default().sql();
+    let large = "compressible ".repeat(1_000);
+
+    server.sql(&format!("SET ROLE shop; {}", migration.replace(REPAIR_CONDITION, "false"))).await;
+    let member = quiet_member(&server.endpoint(), "one").await;
+    member.writes("before", &large).await;
+    server.try_sql(CONTINUES).await.expect_err("version 3 begins a second transaction");
+
+    under_load(&member, server.sql(&migration)).await;
+
+    server.sql(CONTINUES).await;
+    member.writes("after", &large).await;
+    assert_eq!(server.sql(METHODS).await, "lz4\npglz");
+}
+
+#[tokio::test]
 async fn newer_schema_is_used_and_not_downgraded() {
     const NEWER: &str = "CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql AS 'SELECT 99'";
     let server = PostgresServer::start().await;
