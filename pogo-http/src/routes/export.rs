@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, Kind},
     runtime::internal::{self, sharding},
@@ -26,6 +26,9 @@ use crate::{
     limits,
     server::concurrency::{self, Limiter},
 };
+
+/// A chunk for each line would cost both sides more than the line itself. A chunk never waits for further lines.
+const LINES_PER_CHUNK: usize = 250;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,9 +62,11 @@ async fn export(
         let item = scan.next().await;
         let continues =
             item.as_ref().is_some_and(|it| !matches!(it, Err(ScanError::Interrupted(_))));
-        Some((Ok::<_, !>(line(item) + "\n"), continues.then_some(scan)))
+        Some((line(item) + "\n", continues.then_some(scan)))
     });
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+
+    let chunks = lines.ready_chunks(LINES_PER_CHUNK).map(|lines| Ok::<_, !>(lines.concat()));
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(chunks)).into_response())
 }
 
 /// Refuses a misspelt kind, whose empty export would look like a success. No member that runs the kind has to be live.
