@@ -89,6 +89,13 @@ pub enum ConfigError {
          `open=yes` if the network is trusted"
     )]
     UnprotectedDiscovery,
+    /// The member uses a relay, but has no access policy.
+    #[error(
+        "`relay` would let everyone who reaches that relay join: set `psk` to a key file that all members share \
+         (create one with `pogo keygen`), set `allow` to a file with their peer ids, or set `open=yes` if the \
+         network is trusted"
+    )]
+    UnprotectedRelay,
 }
 
 impl Libp2pConfig {
@@ -290,6 +297,11 @@ impl Libp2pConfig {
         // A member on loopback would also dial the peers that it discovers on other machines.
         if self.mdns {
             return Err(ConfigError::UnprotectedDiscovery);
+        }
+
+        // A relayed connection has no local user that could be checked.
+        if !self.relays.is_empty() {
+            return Err(ConfigError::UnprotectedRelay);
         }
 
         match self.listen.iter().find(|addr| !is_loopback(addr)) {

@@ -250,6 +250,7 @@ mod tests {
             ("libp2p:///ip4/0.0.0.0/udp/1", "only TCP and QUIC"),
             ("libp2p://127.0.0.1?bootstrap=", "`bootstrap`: \"\" is not a valid address"),
             ("libp2p://127.0.0.1?bootstrap=a,b:c", "`bootstrap`: \"b:c\" is not a valid address"),
+            ("libp2p://127.0.0.1?relay=b", "everyone who reaches that relay"),
             ("libp2p://127.0.0.1?relay=b:c", "`relay`: \"b:c\" is not a valid address"),
             ("libp2p://127.0.0.1?advertise=host", "`advertise` is a host name"),
             ("libp2p://127.0.0.1?preset=fast", "expected one of: local, lan, wan"),

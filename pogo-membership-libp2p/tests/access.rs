@@ -60,6 +60,24 @@ async fn unlisted_peer_is_rejected_with_a_reason_and_admitted_once_listed() {
 }
 
 #[tokio::test]
+async fn removed_peer_is_disconnected_although_its_replacement_caused_the_reload() {
+    let dir = tempfile::tempdir().unwrap();
+    let peers = keys(dir.path(), &["one", "old", "new"]);
+    let [(one, one_id), (old, old_id), (new, new_id)] = peers.try_into().unwrap();
+    let list = dir.path().join("allow");
+    fs::write(&list, format!("{one_id}\n{old_id}\n")).unwrap();
+    let mut one = Member::join(one.allow(AllowList::read(&list).unwrap()), "one").await;
+    let old = Member::join(one.seeds(old), "old").await;
+    one.sees_up(&old.session.me).await;
+
+    fs::write(&list, format!("{one_id}\n{new_id}\n")).unwrap();
+    let new = Member::join(one.seeds(new), "new").await;
+    one.sees_up(&new.session.me).await;
+
+    eventually("only the new peer has a link", || one.traffic().links == 1).await;
+}
+
+#[tokio::test]
 async fn reserved_name_is_usable_only_by_its_peer() {
     let dir = tempfile::tempdir().unwrap();
     let peers = keys(dir.path(), &["one", "two", "three"]);

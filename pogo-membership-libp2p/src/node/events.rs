@@ -153,10 +153,9 @@ impl Node {
     /// Reloads the allow-list and disconnects peers that were removed from it.
     pub(super) fn enforce_allow_list(&mut self) {
         self.schedule(super::startup::ALLOW_LIST_INTERVAL, TaskEvent::ReloadAllowList);
-        if !self.refresh_list() {
-            return;
-        }
+        self.refresh_list();
 
+        // The links are checked even if the file is unchanged, because a new peer may have caused the reload.
         let links = self.links.iter().map(|(link, open)| (*link, open.peer));
         let links: Vec<(LinkId, Identity)> = links.collect();
         for (link, peer) in links {

@@ -259,20 +259,15 @@ impl Node {
         self.allow.as_ref().is_none_or(|list| list.admits(peer))
     }
 
-    /// Reloads the allow-list if its file changed, and returns whether it did. Ignores an invalid
-    /// file.
-    pub(super) fn refresh_list(&mut self) -> bool {
-        let Some(list) = self.allow.as_mut() else { return false };
+    /// Reloads the allow-list if its file changed. Ignores an invalid file.
+    pub(super) fn refresh_list(&mut self) {
+        let Some(list) = self.allow.as_mut() else { return };
 
         match list.renewed() {
-            None => false,
-            Some(Ok(renewed)) => {
-                *list = renewed;
-                true
-            }
+            None => {}
+            Some(Ok(renewed)) => *list = renewed,
             Some(Err(error)) => {
                 tracing::warn!(target: LOG, %error, "cannot reload the allow-list; keeping the previous one");
-                false
             }
         }
     }
