@@ -105,7 +105,7 @@ class Servers:
 
 
 @contextmanager
-def start_servers() -> Iterator[Servers]:
+def start_servers(backends: list[str]) -> Iterator[Servers]:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         servers = Servers(Path(directory), {name: free_port() for name in ("postgres", "etcd", "redis")})
         postgres = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path())
@@ -115,13 +115,13 @@ def start_servers() -> Iterator[Servers]:
         subprocess.run(initdb.split(), cwd=directory, stdout=subprocess.DEVNULL, check=True)
 
         etcd_url = f"http://127.0.0.1:{servers.ports['etcd']}"
-        commands = [
-            f"{unprivileged} {postgres / 'postgres'} -D postgres -h 127.0.0.1 -p {servers.ports['postgres']} -k {directory}",
-            f"etcd --listen-client-urls {etcd_url} --advertise-client-urls {etcd_url} --listen-peer-urls http://127.0.0.1:0",
-            f"redis-server --bind 127.0.0.1 --port {servers.ports['redis']} --appendonly yes --appendfsync always",
-        ]
-        for command in commands:
-            server = subprocess.Popen(command.split(), cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        commands = {
+            "postgres": f"{unprivileged} {postgres / 'postgres'} -D postgres -h 127.0.0.1 -p {servers.ports['postgres']} -k {directory}",
+            "etcd": f"etcd --listen-client-urls {etcd_url} --advertise-client-urls {etcd_url} --listen-peer-urls http://127.0.0.1:0",
+            "redis": f"redis-server --bind 127.0.0.1 --port {servers.ports['redis']} --appendonly yes --appendfsync always",
+        }
+        for backend in backends:
+            server = subprocess.Popen(commands[backend].split(), cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             stack.callback(server.wait)
             stack.callback(server.terminate)
 
@@ -200,7 +200,7 @@ def main() -> None:
     options = parser.parse_args()
 
     # The trials mostly wait, so the backends run side by side.
-    with start_servers() as servers, ThreadPoolExecutor(len(BASELINE_PARAMETERS)) as threads:
+    with start_servers(["postgres", "etcd", "redis"]) as servers, ThreadPoolExecutor(len(BASELINE_PARAMETERS)) as threads:
         arguments = (options.program, options.baseline, options.trials)
         for result in [threads.submit(measure, servers, backend, *arguments) for backend in BASELINE_PARAMETERS]:
             result.result()
