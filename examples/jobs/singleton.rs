@@ -15,6 +15,7 @@ async fn relay(table: &str) -> std::io::Result<()> {
 async fn main() -> Exit {
     tracing_subscriber::fmt().init();
     let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://shop")?;
+    pogo::prepare(&url).await?;
     let builder = Supervisor::builder("shop").singleton("relay", |_: ChildContext| relay("outbox"));
     builder.backend(url).start().await?.run_until_shutdown().await?;
     Ok(())

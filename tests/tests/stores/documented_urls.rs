@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use crate::{
     each_store::{Store, on_each_store},
+    postgres::PostgresServer,
     strict::Process,
     support::program,
     wait::eventually,
@@ -46,15 +47,27 @@ async fn succeeds(process: &mut Process) {
     assert!(exit.success(), "{exit}: {:#?}", process.since(None));
 }
 
-#[tokio::test]
-async fn readme_singleton_starts_with_the_documented_urls() {
-    let members = urls_in::<3>(README).map(|url| Process::start("singleton", &[&url]));
-
+async fn one_relays(members: &[Process; 3]) {
     eventually("a member runs the singleton", WITHIN, || {
-        let line = members.iter().find_map(|it| it.last("relaying outbox"));
-        ready(line.ok_or_else(|| members.each_ref().map(|it| it.since(None))))
+        let line = members.iter().find_map(|member| member.last("relaying outbox"));
+        ready(line.ok_or_else(|| members.each_ref().map(|member| member.since(None))))
     })
     .await;
+}
+
+#[tokio::test]
+async fn readme_singleton_starts_with_the_url_of_an_empty_database() {
+    let server = PostgresServer::start().await;
+    let (_, documented) = README.split_once("export DATABASE_URL=").expect("a database URL");
+    let host = format!("@{}/", server.endpoint());
+    let url = documented.lines().next().unwrap().replace("@127.0.0.1/", &host);
+
+    one_relays(&[(); 3].map(|()| Process::start("singleton", &[&url]))).await;
+}
+
+#[tokio::test]
+async fn readme_singleton_starts_with_the_documented_urls() {
+    one_relays(&urls_in::<3>(README).map(|url| Process::start("singleton", &[&url]))).await;
 }
 
 /// Returns how often `quick_start` has started and stopped the monitor of each service.
