@@ -5,7 +5,7 @@
 #     kubectl create secret generic tenants --from-literal=token="$(openssl rand -hex 24)" \
 #         --from-file=ca.pem --from-file=password=password.txt
 #
-# Before the first start, run the SQL that `pogo schema --cluster pogo` prints.
+# Unless your service calls `pogo::prepare`, run the SQL that `pogo schema --cluster pogo` prints before the first start.
 # For etcd or Redis, change the URL, and run `pogo init` once.
 apiVersion: v1
 kind: Service
