@@ -24,3 +24,23 @@ pub struct Sets;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/production/snapshots.md")]
 pub struct Snapshots;
+
+/// Compiles the example in `docs/children/placement.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/children/placement.md")]
+pub struct Placement;
+
+/// Compiles the example in `docs/children/schedules.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/children/schedules.md")]
+pub struct Schedules;
+
+/// Compiles the example in `docs/production/operating.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/production/operating.md")]
+pub struct Operating;
+
+/// Compiles the example in `docs/production/troubleshooting.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/production/troubleshooting.md")]
+pub struct Troubleshooting;
