@@ -1,4 +1,4 @@
-//! Counts the syncs of a server with `appendfsync always`. `docs/backends/redis.md` publishes the output.
+//! Counts the syncs of a server with `appendfsync always`. `design/backends.md` publishes the output.
 //!
 //! `strace` counts them, and adds 2 ms to each, so that the result does not depend on the test machine's disk.
 
