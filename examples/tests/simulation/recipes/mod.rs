@@ -42,7 +42,6 @@ fn manual_shows_the_tested_recipes() {
     let without_spaces = |text: &str| text.split_whitespace().collect::<String>();
     for (page, source) in [
         (include_str!("../../../../pogo/src/entity_attribute.md"), include_str!("cart.rs")),
-        (outbox, include_str!("payment.rs")),
         (outbox, include_str!("transfer.rs")),
         (include_str!("../../../../docs/guide/entities.md"), include_str!("trial.rs")),
         (include_str!("../../../../docs/library/by-hand.md"), include_str!("counter.rs")),

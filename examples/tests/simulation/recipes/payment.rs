@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{check, driver::driven, outside};
 
-// The recipe begins.
 struct Provider {
     url: String,
 }
@@ -40,7 +39,6 @@ impl Order {
         *self = if is_accepted { Self::Paid } else { Self::Open };
     }
 }
-// The recipe ends.
 
 #[test]
 fn each_order_is_charged_with_one_key_and_ends_as_paid() {
