@@ -268,7 +268,7 @@ fn workers_reach_the_latest_list_after_faults() {
 }
 
 #[test]
-fn manifest_is_written_only_for_a_removal_or_by_a_new_poller() {
+fn manifest_is_written_only_around_an_empty_list_or_by_a_new_poller() {
     for backend in BACKENDS {
         let mut service = Service::start(backend, 0);
         let first = service.revision();
@@ -277,7 +277,9 @@ fn manifest_is_written_only_for_a_removal_or_by_a_new_poller() {
         assert_eq!(service.change_row(1, Some(0)), first, "a reverted row on {backend}");
         assert_eq!(service.change_row(2, Some(0)), first, "an added row on {backend}");
         assert_eq!(service.change_row(2, None), first, "a row outside the manifest on {backend}");
-        assert_eq!(service.change_row(1, None), first + 1, "a removed row on {backend}");
+        assert_eq!(service.change_row(1, None), first, "a removed row on {backend}");
+        assert_eq!(service.change_row(1, Some(0)), first, "a row that returns on {backend}");
+        assert_eq!(service.change_row(1, None), first, "its second removal on {backend}");
 
         let holder = service.cluster.holders(POLLER).unwrap().remove(0);
         service.cluster.crash(holder.as_str()).unwrap();
@@ -285,8 +287,11 @@ fn manifest_is_written_only_for_a_removal_or_by_a_new_poller() {
         service.cluster.boot(holder.as_str()).unwrap();
         service.cluster.run_for(30 * SECOND).unwrap();
 
-        assert_eq!(service.change_row(3, Some(0)), first + 2, "a new poller on {backend}");
-        assert_eq!(service.change_row(3, Some(1)), first + 2, "its next change on {backend}");
+        assert_eq!(service.change_row(3, Some(0)), first + 1, "a new poller on {backend}");
+        assert_eq!(service.change_row(3, Some(1)), first + 1, "its next change on {backend}");
+        assert_eq!(service.change_row(3, None), first + 1, "its next removal on {backend}");
+        assert_eq!(service.change_row(0, None), first + 2, "an empty list on {backend}");
+        assert_eq!(service.change_row(0, Some(0)), first + 3, "the list after it on {backend}");
     }
 }
 

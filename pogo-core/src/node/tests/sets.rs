@@ -253,6 +253,21 @@ fn retention_begins_when_an_empty_query_has_other_rows_or_is_removed() {
 }
 
 #[test]
+fn state_expires_if_a_poller_removes_a_child_that_its_manifest_lists() {
+    let mut solo = replica(0);
+    solo.running("s.list");
+    apply(&mut solo, 1, Some(&spec("x")));
+    solo.keeps("x", 1, b"7");
+
+    solo.request(Request::List(ListRequest::Prune(list(1), vec![id("x")])));
+    solo.exit("x", ExitReason::Normal);
+    assert!(checkpoints::stored_state(&solo, "x").is_some());
+
+    pass_retention(&mut solo);
+    assert!(!solo.store.contains_key(&state_key(&id("x"))));
+}
+
+#[test]
 fn manifest_is_written_back_after_the_store_loses_data() {
     let mut solo = TestNode::new();
     apply(&mut solo, 1, Some(&spec("x")));

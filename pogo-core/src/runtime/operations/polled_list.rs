@@ -188,7 +188,7 @@ impl Poller {
             Manifest::new(stored.as_ref().map_or(0, |manifest| manifest.revision), &specs, &keep);
         let mut own_revision = progress.own_revision;
         match stored {
-            Some(stored) if own_revision == Some(stored.revision) && ours.extends(&stored) => {
+            Some(stored) if own_revision == Some(stored.revision) && ours.may_extend(&stored) => {
                 caller = Caller::Extension;
             }
             Some(stored) if stored.is_same_list(&ours) => {}

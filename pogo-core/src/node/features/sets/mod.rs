@@ -87,9 +87,10 @@ impl<'a> Stored<'a> {
 
         (child.stored().has_state() || desired.has_lasting_pause())
             && self.sets.iter().any(|(set, (manifest, _))| {
-                (manifest.entries.is_empty() || manifest.has_id(id))
-                    && desired.revision_in(set).is_some()
-                    && self.is_polled(set)
+                let Some(pruned_by) = desired.revision_in(set) else { return false };
+                // A poller can remove a child under the revision of a manifest that lists it.
+                let is_listed_again = manifest.revision > pruned_by && manifest.has_id(id);
+                (manifest.entries.is_empty() || is_listed_again) && self.is_polled(set)
             })
     }
 

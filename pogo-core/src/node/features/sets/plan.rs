@@ -66,12 +66,11 @@ impl Manifest {
         self.revision == other.revision && self.entries == other.entries
     }
 
-    /// Returns whether this list has every child of `stored`, perhaps with another spec.
+    /// Returns whether this list may be applied without replacing the manifest `stored`.
     ///
-    /// Nothing extends an empty list, because its manifest keeps the states of all removed children.
-    pub(crate) fn extends(&self, stored: &Self) -> bool {
-        let has = |id| self.entries.binary_search_by_key(id, |(id, _)| *id).is_ok();
-        !stored.entries.is_empty() && stored.entries.iter().all(|(id, _)| has(id))
+    /// The manifest must show whether the list is empty, because an empty one keeps the states of all removed children.
+    pub(crate) const fn may_extend(&self, stored: &Self) -> bool {
+        !self.entries.is_empty() && !stored.entries.is_empty()
     }
 
     /// Returns the write that replaces the record `stored`. Manifests are ordered by revision, then

@@ -226,7 +226,7 @@ pub(super) enum Caller {
     Declaration,
     /// A poller's later lists, which differ only because the data has changed.
     Poller,
-    /// Such a list that keeps the stored manifest and its revision, because it removes none of its children.
+    /// Such a list that keeps the stored manifest and its revision, because this run of the poller has written them.
     Extension,
 }
 
