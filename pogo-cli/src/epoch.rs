@@ -7,7 +7,7 @@ use pogo::{
     backend::{AllBackends, Backends},
     error::BackendError,
 };
-use pogo_core::store::EpochError as Refused;
+use pogo_backend::store::EpochError as Refused;
 use serde_json::json;
 
 /// Shows or raises the epoch of a cluster's fencing tokens.

@@ -7,10 +7,8 @@ use std::{
 
 use clap::Args;
 use pogo::error::PrepareError;
-use pogo_core::{
-    store::{EpochError as Refused, first_epoch},
-    time::WallTime,
-};
+use pogo_backend::store::{EpochError as Refused, first_epoch};
+use pogo_core::time::WallTime;
 use serde_json::json;
 
 use crate::epoch::{EpochArgs, EpochError, read_or_raise};

@@ -7,8 +7,8 @@ use pogo_conformance::{Cluster, Harness, HarnessError, Means, Process, Time};
 use pogo_core::{
     id::{ClusterName, MemberName, Scope},
     membership::{Capabilities, Membership},
-    memory::{Backup, Faults, HubConfig, MemoryBackend},
 };
+use pogo_membership_memory::{Backup, Faults, HubConfig, MemoryBackend};
 use std::sync::Arc;
 
 /// The harness for the in-memory backend.

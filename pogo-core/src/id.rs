@@ -39,8 +39,10 @@ pub enum IdError {
     },
 }
 
-/// Checks that `text` is non-empty, has at most `max` bytes and has no control characters (R26).
-pub(crate) fn check_text(what: &'static str, text: &str, max: usize) -> Result<(), IdError> {
+// The rule is R26.
+/// Checks that `text` is non-empty, has at most `max` bytes and has no control characters.
+#[doc(hidden)]
+pub fn check_text(what: &'static str, text: &str, max: usize) -> Result<(), IdError> {
     if text.is_empty() {
         return Err(IdError::Empty { what });
     }

@@ -32,7 +32,7 @@ impl ShardArgs {
 }
 
 /// Returns whether `spec` is that of a shard. An ordinary child may have a similar id.
-pub(crate) fn is_shard(spec: &ChildSpec) -> bool {
+pub fn is_shard(spec: &ChildSpec) -> bool {
     ShardArgs::parse(spec).is_some()
 }
 

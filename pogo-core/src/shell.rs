@@ -90,7 +90,7 @@ fn looks_like_option(argument: &str) -> bool {
 }
 
 /// Returns the `pogo retire` command for `kind`, which deletes up to `confirmed` children or entities.
-pub(crate) fn retire_command(kind: &str, confirmed: Option<u64>) -> String {
+pub fn retire_command(kind: &str, confirmed: Option<u64>) -> String {
     let command = Advice::new("retire").operand(kind);
     match confirmed {
         Some(count) => command.option("--confirm", count).to_string(),

@@ -1,6 +1,8 @@
 //! Child specs: the data from which any member can start a child.
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, fmt, marker::PhantomData, num::NonZeroU32, sync::Arc, time::Duration,
+};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -219,11 +221,13 @@ impl fmt::Display for Exclusivity {
     }
 }
 
-/// The mode of a stored singleton (R25), or of an entity whose spec names none (R39).
+// The rules are R25 and R39.
+/// The mode of a stored singleton, or of an entity whose spec names none.
 ///
 /// It is not part of what the user has specified, so all values are equal.
 #[derive(Debug, Clone, Copy, Default, Eq)]
-pub(crate) struct Resolution(pub(crate) Option<Exclusivity>);
+#[doc(hidden)]
+pub struct Resolution(pub(crate) Option<Exclusivity>);
 
 impl PartialEq for Resolution {
     fn eq(&self, _other: &Self) -> bool {
@@ -403,8 +407,10 @@ impl<'de> Deserialize<'de> for AppStatus {
 
 /// Everything a member needs to run a child.
 ///
-/// Create one with [`ChildSpec::of_kind`], or `ChildSpec::new` for a typed child. The supervisor
+/// Create one with [`ChildSpec::of_kind`], or [`ChildSpec::new`] for a typed child. The supervisor
 /// checks it against the [`limits`] when it is submitted.
+///
+/// Always write `ChildSpec` without the parameter `R`, which only `new` needs.
 ///
 /// # Examples
 /// ```
@@ -423,7 +429,7 @@ impl<'de> Deserialize<'de> for AppStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
-pub struct ChildSpec {
+pub struct ChildSpec<R = Resolution> {
     /// The child's id, unique within the scope.
     pub id: ChildId,
     /// The name of the registered implementation that runs the child.
@@ -449,7 +455,7 @@ pub struct ChildSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: Labels,
     #[serde(skip)]
-    pub(crate) resolution: Resolution,
+    pub(crate) resolution: R,
 }
 
 /// See [`ChildSpec::without_defaults`].
@@ -474,6 +480,40 @@ struct ShortSpec<'a> {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// Gives [`ChildSpec::new`] the name and the arguments of a type that implements `Child`.
+///
+/// That trait is in `pogo-runtime`, which this crate cannot name. The orphan rule lets the runtime implement this trait for every
+/// `PhantomData<C>`, provided that `R` is one of its own types. The compiler infers `R`, because there is only one implementation.
+#[diagnostic::on_unimplemented(message = "`ChildSpec::new` needs a type that implements `Child`")]
+pub trait TypedKind<R> {
+    /// The name of the kind.
+    const KIND: &'static str;
+
+    /// The arguments of one child.
+    type Args: Serialize;
+}
+
+// A second parameter of `new` would force each caller to write `new::<C, _>`. A parameter of the type can be omitted.
+impl<R> ChildSpec<R> {
+    /// Creates a spec for a permanent child of kind `C`, with default settings and the id
+    /// `<kind>/<name>`. `C` must implement `Child`, and `args` has the type `C::Args`.
+    ///
+    /// # Errors
+    /// Returns [`SpecError`] if the id violates the [`limits`] or the
+    /// arguments cannot be serialized as JSON.
+    pub fn new<C>(
+        name: impl fmt::Display,
+        args: &<PhantomData<C> as TypedKind<R>>::Args,
+    ) -> Result<ChildSpec, SpecError>
+    where
+        PhantomData<C>: TypedKind<R>,
+    {
+        let kind = <PhantomData<C> as TypedKind<R>>::KIND;
+        let id = ChildId::new(format!("{kind}/{name}"))?;
+        Ok(ChildSpec::of_kind(id, Kind::new(kind)?, Args::new(args)?))
+    }
 }
 
 impl ChildSpec {
@@ -571,7 +611,9 @@ impl ChildSpec {
         self.exclusivity.is_none() || self.is_singleton()
     }
 
-    pub(crate) fn is_singleton(&self) -> bool {
+    /// Returns whether the spec names the mode [`Exclusivity::Singleton`].
+    #[doc(hidden)]
+    pub fn is_singleton(&self) -> bool {
         self.exclusivity == Some(Exclusivity::Singleton)
     }
 

@@ -5,13 +5,10 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::BootId,
-    invisible::Escaped,
-    runtime::{
-        CallError, ChildRef, Supervisor,
-        internal::{self, last_member_failure, noting_loss},
-    },
+use pogo_core::{id::BootId, invisible::Escaped};
+use pogo_runtime::{
+    CallError, ChildRef, Supervisor,
+    internal::{self, last_member_failure, noting_loss},
 };
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;

@@ -3,14 +3,10 @@
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use pogo_core::{
-    id::ChildId,
-    node::StartChildError,
-    runtime::{
-        Supervisor,
-        internal::{self, with_protocol},
-    },
-    spec::ChildSpec,
+use pogo_core::{id::ChildId, node::StartChildError, spec::ChildSpec};
+use pogo_runtime::{
+    Supervisor,
+    internal::{self, with_protocol},
 };
 
 use crate::{

@@ -12,15 +12,13 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
-use pogo_core::{
-    runtime::{
-        BusyGuard, CheckpointError, ChildError, Exit, ReplyTo,
-        internal::{
-            self, CommitKind,
-            sharding::{self, Workload},
-        },
+use pogo_core::spec::limits;
+use pogo_runtime::{
+    BusyGuard, CheckpointError, ChildError, Exit, ReplyTo,
+    internal::{
+        self, CommitKind,
+        sharding::{self, Workload},
     },
-    spec::limits,
 };
 use tokio::time::Instant;
 

@@ -6,10 +6,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pogo_core::{
-    id::{ChildId, FencingToken},
-    runtime::Supervisor,
-};
+use pogo_core::id::{ChildId, FencingToken};
+use pogo_runtime::Supervisor;
 
 use crate::{
     Entity,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use pogo_core::runtime::Exit;
+use pogo_runtime::Exit;
 use serde_json::value::RawValue;
 
 use crate::{

@@ -3,7 +3,8 @@
 use std::{fmt, time::Duration};
 
 use futures_util::future::BoxFuture;
-use pogo_core::{id::ChildId, runtime::Supervisor};
+use pogo_core::id::ChildId;
+use pogo_runtime::Supervisor;
 
 use crate::{context::name_in, protocol::channel::UniqueId};
 

@@ -5,11 +5,11 @@ use std::{any::TypeId, fmt, sync::Arc, time::Duration};
 use pogo_core::{
     id::IdError,
     node::{Consistency, MissingState, StartChildError},
-    runtime::{
-        Callable, Child, ChildContext, Exit, Supervisor,
-        internal::{self, EntitySettings, sharding},
-    },
     spec::{ChildSpec, SpecError},
+};
+use pogo_runtime::{
+    Callable, Child, ChildContext, Exit, Supervisor,
+    internal::{self, EntitySettings, sharding},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -176,7 +176,7 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
         spec
     }
 
-    /// Returns the value to pass to [`Builder::kind`](pogo_core::runtime::Builder::kind) on each member that runs these
+    /// Returns the value to pass to [`Builder::kind`](pogo_runtime::Builder::kind) on each member that runs these
     /// entities. A member that only calls them does not need it.
     fn kind(shared: Self::Shared) -> EntityKind<Self> {
         EntityKind(Definition::new(shared))

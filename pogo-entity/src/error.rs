@@ -1,6 +1,6 @@
 //! The results of handlers and calls.
 
-use pogo_core::runtime::CallError;
+use pogo_runtime::CallError;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 

@@ -2,13 +2,9 @@
 
 use std::{fmt, marker::PhantomData};
 
-use pogo_core::runtime::ChildError;
-pub use pogo_core::{
-    id::ChildId,
-    node::StartChildError,
-    runtime::{Exit, Supervisor},
-    spec::ChildSpec,
-};
+pub use pogo_core::{id::ChildId, node::StartChildError, spec::ChildSpec};
+use pogo_runtime::ChildError;
+pub use pogo_runtime::{Exit, Supervisor};
 
 use crate::{
     Entity, EntityKind, EntityRef, Json, ReadCall, Request, WriteCall,

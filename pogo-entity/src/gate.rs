@@ -1,9 +1,7 @@
 //! The gate: nothing leaves an entity unless its instance is known to be current.
 
-use pogo_core::{
-    mutant::is_mutated,
-    runtime::{CheckpointError, internal},
-};
+use pogo_core::mutant::is_mutated;
+use pogo_runtime::{CheckpointError, internal};
 
 use crate::{
     Consistency,

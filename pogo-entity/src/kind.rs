@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use pogo_core::{
     json::fields::{Rewrite, rewrite},
-    runtime::{Callable, Child, ChildContext, Exit},
     spec::ChildSpec,
 };
+use pogo_runtime::{Callable, Child, ChildContext, Exit};
 use serde_json::value::RawValue;
 
 use crate::{

@@ -5,7 +5,7 @@
 //!
 //! ```
 //! # mod pogo { pub use {pogo_entity as entity, pogo_macros::entity}; }
-//! # type Supervisor = pogo_core::runtime::Supervisor<pogo_core::runtime::MemoryOnly>;
+//! # type Supervisor = pogo_runtime::Supervisor<pogo_runtime::MemoryOnly>;
 //! use pogo::entity::EntityError;
 //! use serde::{Deserialize, Serialize};
 //!

@@ -2,7 +2,7 @@
 
 use std::{mem, time::Duration};
 
-use pogo_core::runtime::{
+use pogo_runtime::{
     ReplyTo,
     internal::entity_metrics::{HandlerIndex, RunMeter, TurnOutcome, TurnTime},
 };

@@ -3,14 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use pogo_core::{
-    id::ChildId,
-    node::StartChildError,
-    runtime::{
-        ChildRef, Supervisor,
-        internal::{self, sharding::expecting_shards},
-    },
-    spec::ChildSpec,
+use pogo_core::{id::ChildId, node::StartChildError, spec::ChildSpec};
+use pogo_runtime::{
+    ChildRef, Supervisor,
+    internal::{self, sharding::expecting_shards},
 };
 use serde_json::value::to_raw_value;
 

@@ -11,7 +11,7 @@ use futures_util::{
     Stream, StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use pogo_core::runtime::{SnapshotError, Supervisor, internal::StateScan};
+use pogo_runtime::{SnapshotError, Supervisor, internal::StateScan};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -37,7 +37,7 @@ use crate::{Entity, json::decode, stored::Contents};
 /// # Examples
 /// ```
 /// # use pogo_entity::{Entity, Handlers, Scan, ScanError};
-/// # type Supervisor = pogo_core::runtime::Supervisor<pogo_core::runtime::MemoryOnly>;
+/// # type Supervisor = pogo_runtime::Supervisor<pogo_runtime::MemoryOnly>;
 /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Stock { items: u64 }
 /// # impl Entity for Stock { const KIND: &str = "stock"; type Shared = ();
 /// #     fn handlers(on: Handlers<Self>) -> Handlers<Self> { on } }

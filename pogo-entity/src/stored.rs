@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, marker::PhantomData, ops::Not, time::Duration};
 
-use pogo_core::{
-    json::{constant_error, fields::UnknownFields},
-    runtime::internal::sharding::Workload,
-};
+use pogo_core::json::{constant_error, fields::UnknownFields};
+use pogo_runtime::internal::sharding::Workload;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::value::RawValue;
 

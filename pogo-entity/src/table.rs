@@ -2,7 +2,7 @@
 
 use std::{any::TypeId, fmt};
 
-use pogo_core::runtime::internal::entity_metrics::HandlerIndex;
+use pogo_runtime::internal::entity_metrics::HandlerIndex;
 use serde_json::value::RawValue;
 
 use crate::{

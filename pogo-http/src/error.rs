@@ -11,8 +11,8 @@ use axum::{
 use pogo_core::{
     id::{ChildId, IdError, MemberName},
     node::{ChildInfo, RequestError, StartChildError},
-    runtime::{LookupError, Stopped},
 };
+use pogo_runtime::{LookupError, Stopped};
 use serde::Serialize;
 
 /// An error response: an HTTP status and a JSON body.

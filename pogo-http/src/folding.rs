@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-pub use pogo_core::runtime::internal::roles::{Role, Roles};
 use pogo_core::{
     id::{Kind, MemberName},
     node::{ChildInfo, Status},
-    runtime::internal::roles,
     shard,
     spec::Labels,
 };
+use pogo_runtime::internal::roles;
+pub use pogo_runtime::internal::roles::{Role, Roles};
 
 use crate::status::problem;
 

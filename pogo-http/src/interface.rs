@@ -15,12 +15,10 @@ use axum::{
     routing::{get, post, put},
 };
 use futures_util::future::BoxFuture;
-use pogo_core::{
-    node::Event,
-    runtime::{
-        EventItem, Snapshot, Supervisor,
-        internal::{self, EventFilter},
-    },
+use pogo_core::node::Event;
+use pogo_runtime::{
+    EventItem, Snapshot, Supervisor,
+    internal::{self, EventFilter},
 };
 use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
@@ -128,7 +126,7 @@ pub enum ServeError {
     Signal(#[source] io::Error),
     /// The member has started before its join, and that join has failed. The member has stopped.
     #[error("the member could not join: {0:?}")]
-    Join(Arc<pogo_core::runtime::StartError>),
+    Join(Arc<pogo_runtime::StartError>),
 }
 
 /// Shows the message, because this format is printed if `main` returns the error.
@@ -256,7 +254,7 @@ impl Interface {
         }
     }
 
-    async fn follow(self, mut events: pogo_core::runtime::Events) {
+    async fn follow(self, mut events: pogo_runtime::Events) {
         let mut closing = self.inner.closing.subscribe();
         loop {
             let item = tokio::select! {

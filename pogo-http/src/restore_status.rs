@@ -1,10 +1,7 @@
 //! Reports an unfinished restore in the status.
 
-use pogo_core::{
-    membership::Health,
-    node::MemberView,
-    runtime::{Supervisor, UnfinishedRestore},
-};
+use pogo_core::{membership::Health, node::MemberView};
+use pogo_runtime::{Supervisor, UnfinishedRestore};
 use tokio::time::timeout;
 
 use crate::{

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::{
-    node::{ChildInfo, Status},
-    runtime::{
-        DataLoss, ShardedKind, SnapshotError, Supervisor,
-        internal::sharding::{self, RowProblems},
-    },
+use pogo_core::node::{ChildInfo, Status};
+use pogo_runtime::{
+    DataLoss, ShardedKind, SnapshotError, Supervisor,
+    internal::sharding::{self, RowProblems},
 };
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use pogo_core::runtime::ClusterSnapshot;
+use pogo_runtime::ClusterSnapshot;
 
 /// How many of the first bytes are checked. It exceeds the length of the header.
 const START_BYTES: usize = 64;

@@ -7,11 +7,11 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Health, MemberStatus, QuorumHealth, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, Status, StuckWrites},
-    runtime::{
-        ModeChange, ShardedKind,
-        internal::{self, ListConflict, RolloutProblem},
-    },
     shell::Advice,
+};
+use pogo_runtime::{
+    ModeChange, ShardedKind,
+    internal::{self, ListConflict, RolloutProblem},
 };
 use serde::{Deserialize, Serialize};
 
@@ -473,7 +473,7 @@ pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failur
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::runtime::internal::entity_metrics::LARGE_STATE_REASON;
+    use pogo_runtime::internal::entity_metrics::LARGE_STATE_REASON;
     use serde_json::{Value, json};
 
     use super::*;

@@ -8,11 +8,11 @@ use std::sync::{
 
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
+use pogo_backend::store::{decode, encode};
 use pogo_core::{
     id::MemberId,
     membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
-    store::{decode, encode},
 };
 use tokio::{sync::Mutex, time::Instant};
 use tokio_util::task::AbortOnDropHandle;

@@ -3,10 +3,7 @@
 use std::{fmt, time::Duration};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
-use pogo_core::{
-    backend::{BackendUrl, HostPort, Reloading, Tls},
-    store::TlsAdvice,
-};
+use pogo_backend::{BackendUrl, HostPort, Reloading, Tls, store::TlsAdvice};
 use pogo_net::calls::CallsConfig;
 
 use crate::login::Logins;

@@ -1,10 +1,10 @@
 //! Reads all shared records at one revision, for an exact snapshot.
 
 use etcd_client::{GetOptions, KeyValue};
+use pogo_backend::store::decode;
 use pogo_core::{
     membership::{DumpCursor, DumpPage, MembershipError},
     record::Key,
-    store::decode,
 };
 
 use crate::{

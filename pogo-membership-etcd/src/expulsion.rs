@@ -4,10 +4,10 @@
 //! the member's keys instead. Its writes and renewals then fail, and the empty lease expires.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, GetResponse, TxnOp};
+use pogo_backend::store::{Presence, decode};
 use pogo_core::{
     id::MemberId,
     membership::{ExpelOutcome, MembershipError},
-    store::{Presence, decode},
 };
 
 use crate::{

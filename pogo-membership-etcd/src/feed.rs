@@ -9,11 +9,13 @@ use std::{
 };
 
 use etcd_client::{Event as Change, EventType, GetOptions, KeyValue, WatchOptions, WatchResponse};
+use pogo_backend::store::{
+    Disconnect, FeedItem, FeedRecord, Presence, Reports, Segment, Sender, decode, lock,
+};
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event},
     record::Key,
-    store::{Disconnect, FeedItem, FeedRecord, Presence, Reports, Segment, Sender, decode, lock},
 };
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Detection of data loss in etcd, using the store generation ([`pogo_core::store::StoreGeneration`]).
+//! Detection of data loss in etcd, using the store generation ([`pogo_backend::store::StoreGeneration`]).
 //!
 //! A restored backup has the old generation number, and keeps the cluster id if it uses the same
 //! token and addresses. The revision is therefore checked too. An operator can bump the revision,
@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, ResponseHeader, Txn, TxnOp,
 };
+use pogo_backend::store::{
+    EpochError, GenerationHistory, JoinedGeneration, KnownState, Seal, StoreGeneration, decode,
+    first_epoch, next_epoch, random_u64,
+};
 use pogo_core::{
     id::{ClusterName, Scope},
     membership::MembershipError,
-    store::{
-        EpochError, GenerationHistory, JoinedGeneration, KnownState, Seal, StoreGeneration, decode,
-        first_epoch, next_epoch, random_u64,
-    },
     time::WallTime,
 };
 

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp};
+use pogo_backend::store::{
+    ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log, Presence, Witnesses,
+    channel, decode, encode, lock, random_u64,
+};
 use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
-    store::{
-        ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log, Presence,
-        Witnesses, channel, decode, encode, lock, random_u64,
-    },
     time::Clock,
 };
 use tokio::sync::Mutex;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
 use futures_util::future::try_join_all;
-use pogo_core::store::{fallback_delay, lock, renewal_interval};
+use pogo_backend::store::{fallback_delay, lock, renewal_interval};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{

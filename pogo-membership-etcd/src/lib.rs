@@ -52,10 +52,7 @@ pub use self::{
     url::EtcdOnly,
 };
 
-pub use pogo_core::{
-    backend::{Tls, key},
-    store::EpochError,
-};
+pub use pogo_backend::{Tls, key, store::EpochError};
 pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
 /// The backend's display name.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use etcd_client::Client;
-use pogo_core::store::lock;
+use pogo_backend::store::lock;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},

@@ -8,7 +8,8 @@ use std::{
 };
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
-use pogo_core::{membership::Storage, store::lock, time::WallTime};
+use pogo_backend::store::lock;
+use pogo_core::{membership::Storage, time::WallTime};
 use tokio::time::{Instant, sleep};
 
 use crate::{

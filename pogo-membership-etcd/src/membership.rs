@@ -7,13 +7,15 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    GenerationHistory, JoinProgress, KnownState, capabilities, lock, missing_settings,
+};
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
         NameChoice, Session,
     },
-    store::{GenerationHistory, JoinProgress, KnownState, capabilities, lock, missing_settings},
     time::WallTime,
 };
 use pogo_net::calls::Calls;

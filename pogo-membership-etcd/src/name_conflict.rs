@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use etcd_client::LeaseTimeToLiveResponse;
+use pogo_backend::store::{Presence, decode};
 use pogo_core::{
     id::MemberName,
     membership::{MemberInfo, MembershipError},
-    store::{Presence, decode},
 };
 use tokio::time::{Instant, sleep};
 

@@ -1,10 +1,8 @@
 //! Writes this member's [`Log`] of owned records as leased keys.
 
 use etcd_client::{DeleteOptions, PutOptions, TxnOp};
-use pogo_core::{
-    membership::{MembershipError, OwnedUpdate},
-    store::Log,
-};
+use pogo_backend::store::Log;
+use pogo_core::membership::{MembershipError, OwnedUpdate};
 
 use crate::{
     error::unavailable,

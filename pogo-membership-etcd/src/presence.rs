@@ -5,6 +5,7 @@ use std::{num::NonZeroU32, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_client::{GetOptions, PutOptions, TxnOp};
+use pogo_backend::store::{Log, Presence, check_size, decode, encode, latest_values, lock, put};
 use pogo_core::{
     id::MemberId,
     membership::{
@@ -13,7 +14,6 @@ use pogo_core::{
         holds::Holds,
     },
     record::{Key, Record, Stamp},
-    store::{Log, Presence, check_size, decode, encode, latest_values, lock, put},
     time::Timestamp,
 };
 use tokio::sync::Mutex;

@@ -4,7 +4,7 @@
 //! quadratic, so the rest of a large range is split into the subtrees that follow the page.
 
 use etcd_client::{GetOptions, KeyValue};
-use pogo_core::store::{JoinProgress, PageSize};
+use pogo_backend::store::{JoinProgress, PageSize};
 
 use crate::{connect::Connection, error::Failure};
 

@@ -12,10 +12,10 @@
 use std::{sync::Arc, time::Duration};
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
-use pogo_core::{
-    membership::Event,
-    store::{ConnectionId, Disconnect, FeedItem, Outage, Sender, encode, lock, random_u64},
+use pogo_backend::store::{
+    ConnectionId, Disconnect, FeedItem, Outage, Sender, encode, lock, random_u64,
 };
+use pogo_core::membership::Event;
 use tokio::time::sleep;
 
 use crate::{

@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnOpResponse};
+use pogo_backend::store::{BatchSize, FeedRecord, StoredRecord, Table, Write, decode, encode};
 use pogo_core::{
     membership::MembershipError,
     node::StateSummary,
     record::{Key, Record, Stamp},
-    store::{BatchSize, FeedRecord, StoredRecord, Table, Write, decode, encode},
 };
 
 use crate::{

@@ -9,13 +9,13 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 use futures_util::future::try_join_all;
+use pogo_backend::store::{
+    Admitted, ConnectionId, Disconnect, GenerationHistory, JoinedGeneration, KnownState, Lanes,
+    LastRenewal, Link, SharedLimit, ValueSizes, Witnesses, Written, decode, encode, lock,
+};
 use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError, Storage, holds::HoldDeadline},
-    store::{
-        Admitted, ConnectionId, Disconnect, GenerationHistory, JoinedGeneration, KnownState, Lanes,
-        LastRenewal, Link, SharedLimit, ValueSizes, Witnesses, Written, decode, encode, lock,
-    },
     time::{Clock, WallTime},
 };
 use tokio::sync::watch;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_client::{GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
+use pogo_backend::store::{
+    FeedRecord, JoinProgress, PageSize, Presence, Seal, SnapshotRecords, Witnesses, decode,
+};
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::Event,
     record::Key,
-    store::{
-        FeedRecord, JoinProgress, PageSize, Presence, Seal, SnapshotRecords, Witnesses, decode,
-    },
 };
 
 use crate::{

@@ -7,10 +7,10 @@ use std::{collections::HashMap, sync::Mutex};
 
 use etcd_client::{GetOptions, KeyValue};
 use futures_util::future::try_join_all;
+use pogo_backend::store::{FeedRecord, Table, decode, lock};
 use pogo_core::{
     membership::MembershipError,
     record::{Key, Stamp},
-    store::{FeedRecord, Table, decode, lock},
 };
 
 use crate::{older_data::is_current_mirror, records::MAX_BATCH, session::Shared};

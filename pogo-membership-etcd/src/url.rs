@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, TlsFiles, UrlSettings, percent_decode,
-    },
-    id::ClusterName,
+use pogo_backend::{
+    Backend, BackendError, BackendUrl, Backends, Login, TlsFiles, UrlSettings, percent_decode,
     store::parse_quota,
 };
+use pogo_core::id::ClusterName;
 use pogo_net::calls::CallsUrl;
 
 use crate::{LOG, config::EtcdConfig, membership::EtcdMembership};

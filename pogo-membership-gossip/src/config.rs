@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf, time::Duration};
 
-use pogo_core::{backend::NoHostPort, membership::Role};
+use pogo_backend::NoHostPort;
+use pogo_core::membership::Role;
 
 use crate::{
     address::HostPort,

@@ -1,12 +1,15 @@
 //! Fuzz properties of the decoders: no input causes a panic, and decoded values survive a round
 //! trip. Each function panics if its property is violated.
 //!
-//! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
+//! The targets in `fuzz/` call these functions, and a test replays the corpus through them. The properties of
+//! calls and snapshots are in `pogo_runtime::fuzz`, because a backend must not depend on the runtime.
 
 use std::fmt::Debug;
 
-pub use pogo_core::fuzz::{key_ring, node_record, snapshot};
-use pogo_core::{codec, id::ClusterName, runtime::BackendUrl};
+use pogo_backend::BackendUrl;
+pub use pogo_backend::fuzz::key_ring;
+pub use pogo_core::fuzz::node_record;
+use pogo_core::{codec, id::ClusterName};
 use pogo_gossip::persistence;
 pub use pogo_net::wire::noise_fuzz::frames as noise;
 use pogo_net::wire::{
@@ -83,11 +86,6 @@ pub fn frame(bytes: &[u8]) {
     assert_eq!(sealer.seal(&message, &mut bytes), Ok(()), "{message:?}");
     let read = bytes.get_mut(FRAME_HEADER..).map(|frame| opener.open(frame));
     assert_eq!(read, Some(Ok(message)));
-}
-
-/// Checks decoding of `bytes` as decrypted frames of calls between members.
-pub fn calls(bytes: &[u8]) {
-    pogo_core::runtime::fuzz::frames(bytes);
 }
 
 /// Checks reading `bytes` as a data file, and that the recovered changes survive a round trip.
@@ -178,11 +176,11 @@ mod tests {
         ("datagram", datagram),
         ("handshake", handshake),
         ("frame", frame),
-        ("calls", calls),
+        ("calls", pogo_runtime::fuzz::frames),
         ("records", records),
         ("key_file", key_file),
         ("url", url),
-        ("snapshot", snapshot),
+        ("snapshot", pogo_runtime::fuzz::snapshot),
         ("key_ring", key_ring),
         ("noise", noise),
         ("node_record", node_record),
@@ -271,8 +269,15 @@ mod tests {
         };
         let cuts: Vec<_> = seeds.iter().map(cut).collect();
         seeds.extend(cuts);
-        seeds.extend(pogo_core::runtime::fuzz::samples().into_iter().map(|it| ("calls", it)));
-        seeds.extend(pogo_core::fuzz::samples());
+        let others = [
+            ("calls", pogo_runtime::fuzz::frame_samples()),
+            ("node_record", pogo_core::fuzz::record_samples()),
+            ("key_ring", pogo_backend::fuzz::key_ring_samples().into()),
+            ("snapshot", pogo_runtime::fuzz::snapshot_samples()),
+        ];
+        for (target, samples) in others {
+            seeds.extend(samples.into_iter().map(|sample| (target, sample)));
+        }
         seeds.extend(pogo_net::wire::noise_fuzz::samples().into_iter().map(|it| ("noise", it)));
         seeds
     }

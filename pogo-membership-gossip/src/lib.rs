@@ -18,7 +18,7 @@ mod url;
 mod wire;
 
 #[doc(inline)]
-pub use pogo_core::backend::{NoHostPort, key};
+pub use pogo_backend::{NoHostPort, key};
 use pogo_gossip::{LOG, driver, engine, message, peer, swim};
 #[doc(inline)]
 pub use pogo_gossip::{

@@ -2,10 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use pogo_core::{
-    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
-    id::ClusterName,
-};
+use pogo_backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings};
+use pogo_core::id::ClusterName;
 use pogo_net::parameter::{Parameter, skip_handshake_choice};
 
 use crate::{
@@ -167,7 +165,7 @@ fn setting(reason: &impl ToString) -> BackendError {
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::backend::Naming;
+    use pogo_backend::Naming;
     use tempfile::NamedTempFile;
 
     use super::*;

@@ -9,7 +9,7 @@ use libp2p::{
 use tokio::net::lookup_host;
 
 /// A host name or IP address with an optional port, which defaults to 7947.
-pub(crate) type HostPort = pogo_core::backend::HostPort<7947>;
+pub(crate) type HostPort = pogo_backend::HostPort<7947>;
 
 /// An invalid or unsupported address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

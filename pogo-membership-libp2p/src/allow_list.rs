@@ -7,7 +7,8 @@ use std::{
     time::SystemTime,
 };
 
-use pogo_core::{backend::BackendUrl, id::MemberName};
+use pogo_backend::BackendUrl;
+use pogo_core::id::MemberName;
 
 use crate::identity::{Identity, NoIdentity};
 

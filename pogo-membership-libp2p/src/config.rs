@@ -3,10 +3,8 @@
 use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
 use libp2p::Multiaddr;
-use pogo_core::{
-    backend::key::{Key, KeyRing},
-    membership::Role,
-};
+use pogo_backend::key::{Key, KeyRing};
+use pogo_core::membership::Role;
 use pogo_gossip::{engine::Form, timing::Timing};
 
 use crate::{

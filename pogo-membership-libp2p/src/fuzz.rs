@@ -3,7 +3,7 @@
 //!
 //! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
 
-use pogo_core::runtime::BackendUrl;
+use pogo_backend::BackendUrl;
 use pogo_gossip::driver::link::{Decoder, Encoder, FRAME_HEADER};
 
 use crate::{

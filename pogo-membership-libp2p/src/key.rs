@@ -7,9 +7,9 @@ use std::{
 };
 
 use libp2p::identity::Keypair;
-use pogo_core::{
-    backend::key::{Key, KeyError},
-    runtime::BackendUrl,
+use pogo_backend::{
+    BackendUrl,
+    key::{Key, KeyError},
 };
 
 use crate::{

@@ -22,7 +22,7 @@ mod url;
 mod wire;
 
 #[doc(inline)]
-pub use pogo_core::backend::key::KeyRing;
+pub use pogo_backend::key::KeyRing;
 #[doc(inline)]
 pub use pogo_gossip::{
     driver::{Refusals, Traffic},

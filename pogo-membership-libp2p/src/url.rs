@@ -2,10 +2,8 @@
 
 use std::path::Path;
 
-use pogo_core::{
-    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings, key::KeyRing},
-    id::ClusterName,
-};
+use pogo_backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings, key::KeyRing};
+use pogo_core::id::ClusterName;
 use pogo_gossip::{engine::Form, timing::Timing};
 
 use crate::{
@@ -159,7 +157,7 @@ fn setting(reason: &(impl ToString + ?Sized)) -> BackendError {
 #[cfg(test)]
 mod tests {
 
-    use pogo_core::backend::key::Key;
+    use pogo_backend::key::Key;
 
     use super::*;
 

@@ -93,7 +93,7 @@ async fn reserved_name_is_usable_only_by_its_peer() {
 
 #[tokio::test]
 async fn key_mismatch_is_reported_within_seconds() {
-    let key = |byte: u8| pogo_core::backend::key::Key::from_bytes([byte; 32]);
+    let key = |byte: u8| pogo_backend::key::Key::from_bytes([byte; 32]);
     let one = Member::join(loopback().pre_shared_key(key(7)), "one").await;
     for config in [loopback().pre_shared_key(key(8)), loopback()] {
         let reason = timeout(Duration::from_secs(9), denied(one.seeds(config), "two")).await;

@@ -8,11 +8,11 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::key::Key;
 use pogo_conformance::{
     Cluster, Harness, HarnessError, Means, Process, conformance_tests, free_address,
 };
 use pogo_core::{
-    backend::key::Key,
     id::{ClusterName, Scope},
     membership::{Capabilities, Membership},
 };

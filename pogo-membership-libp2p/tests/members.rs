@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt};
+use pogo_backend::SystemClock;
 use pogo_core::{
     id::{BootId, ClusterName, MemberId, MemberName, Scope},
     membership::{
@@ -17,7 +18,6 @@ use pogo_core::{
         Put, PutOutcome, Session,
     },
     record::{Key, Record, Stage, Stamp, Version},
-    runtime::SystemClock,
     time::Clock,
 };
 use pogo_membership_libp2p::{Endpoint, Form, Libp2pConfig, Libp2pMembership, Traffic};

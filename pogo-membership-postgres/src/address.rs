@@ -2,7 +2,7 @@
 
 use std::{fmt, net::IpAddr};
 
-use pogo_core::backend::{BackendError, BackendUrl, HostPort, percent_decode};
+use pogo_backend::{BackendError, BackendUrl, HostPort, percent_decode};
 use tokio_postgres::config::SslMode;
 
 use crate::error::setting;

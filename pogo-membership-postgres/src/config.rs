@@ -3,10 +3,7 @@
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
-use pogo_core::{
-    backend::{Reloading, Waiver},
-    store::log_store::StoreError,
-};
+use pogo_backend::{Reloading, Waiver, store::log_store::StoreError};
 use pogo_net::calls::CallsConfig;
 use tokio::time::timeout;
 
@@ -23,7 +20,7 @@ type PasswordFn = Box<dyn Fn() -> BoxFuture<'static, Result<String, String>> + S
 /// let (config, _cluster) = PostgresConfig::from_url("postgres://shop@db-1,db-2/shop")?;
 /// let backend = PostgresMembership::new(config.password("from a vault"));
 /// // Pass this to `Builder::membership` in an `Arc`.
-/// # Ok::<(), pogo_core::backend::BackendError>(())
+/// # Ok::<(), pogo_backend::BackendError>(())
 /// ```
 #[derive(Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
@@ -68,7 +65,7 @@ impl PostgresConfig {
     /// # async fn request_token() -> std::io::Result<String> { Ok(String::new()) }
     /// let (config, _cluster) = PostgresConfig::from_url("postgres://shop@db/shop?sslmode=verify-full")?;
     /// let config = config.password_with(request_token);
-    /// # Ok::<(), pogo_core::backend::BackendError>(())
+    /// # Ok::<(), pogo_backend::BackendError>(())
     /// ```
     #[must_use]
     pub fn password_with<F, E>(mut self, fetch: impl Fn() -> F + Send + Sync + 'static) -> Self

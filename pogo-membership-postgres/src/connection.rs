@@ -3,11 +3,11 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_backend::store::log_store::{Caller, StoreError, session_id};
 use pogo_core::{
     id::Scope,
     membership::{Durability, MembershipError},
     shell::Advice,
-    store::log_store::{Caller, StoreError, session_id},
 };
 use tokio::{sync::watch, time::timeout};
 

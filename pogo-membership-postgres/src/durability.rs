@@ -3,10 +3,8 @@
 //! An asynchronous standby is a reason to refuse only until the scope has passed this check once. A later read replica must
 //! not keep members from restarting, and the [timeline guard](crate::timeline) notices if it is promoted.
 
-use pogo_core::{
-    membership::{Durability, MembershipError},
-    store::log_store::StoreError,
-};
+use pogo_backend::store::log_store::StoreError;
+use pogo_core::membership::{Durability, MembershipError};
 
 use crate::{LOG, connection::Connection, store::Store};
 

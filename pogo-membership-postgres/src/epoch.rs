@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use pogo_core::{
-    id::ClusterName,
-    membership::MembershipError,
-    store::{
-        EpochError,
-        log_store::{bump_epoch, read_epoch},
-    },
+use pogo_backend::store::{
+    EpochError,
+    log_store::{bump_epoch, read_epoch},
 };
+use pogo_core::{id::ClusterName, membership::MembershipError};
 
 use crate::{config::PostgresConfig, store::Store};
 

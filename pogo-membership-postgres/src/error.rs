@@ -2,12 +2,11 @@
 
 use std::{error::Error as _, fmt::Write as _};
 
-use pogo_core::{
-    backend::BackendError,
-    membership::MembershipError,
-    shell::Advice,
+use pogo_backend::{
+    BackendError,
     store::log_store::{ErrorKind, StoreError},
 };
+use pogo_core::{membership::MembershipError, shell::Advice};
 use tokio_postgres::{
     Error,
     error::{DbError, Severity},

@@ -1,9 +1,9 @@
 //! Hold counters, which are a column of the leases (R50).
 
+use pogo_backend::store::log_store::{Caller, Intent, StoreError, session_id};
 use pogo_core::{
     id::MemberId,
     membership::{ExpelOutcome, MembershipError},
-    store::log_store::{Caller, Intent, StoreError, session_id},
 };
 
 use crate::{connection::Connection, requests::Shared, values::bigint};

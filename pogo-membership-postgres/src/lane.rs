@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use pogo_core::store::log_store::{ErrorKind, StoreError};
+use pogo_backend::store::log_store::{ErrorKind, StoreError};
 use tokio::{
     runtime::Handle,
     sync::{Mutex, Notify, OwnedMutexGuard},

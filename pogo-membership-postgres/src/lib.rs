@@ -6,7 +6,7 @@
 //! 2. No result counts until a later commit has confirmed it on the disk and on the synchronous standbys.
 //!
 //! See [`PostgresOnly`] for the URL parameters, and [`migrate`] or [`Schema`] for the migration of the tables. In the source, `sql/`
-//! has the tables and procedures. The session's protocol is in `pogo_core::store::log_store`.
+//! has the tables and procedures. The session's protocol is in `pogo_backend::store::log_store`.
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
 compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
@@ -38,7 +38,7 @@ mod url;
 mod values;
 mod writes;
 
-pub use pogo_core::store::EpochError;
+pub use pogo_backend::store::EpochError;
 
 pub use self::{
     config::PostgresConfig,

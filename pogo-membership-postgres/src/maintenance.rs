@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use pogo_core::store::{
+use pogo_backend::store::{
     lock,
     log_store::{ErrorKind, StoreError},
     renewal_interval,

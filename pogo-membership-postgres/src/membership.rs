@@ -7,16 +7,16 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    JoinProgress, capabilities, lock,
+    log_store::{self, RetainedStates},
+    missing_settings,
+};
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
         Session,
-    },
-    store::{
-        JoinProgress, capabilities, lock,
-        log_store::{self, RetainedStates},
-        missing_settings,
     },
 };
 use pogo_net::calls::Calls;

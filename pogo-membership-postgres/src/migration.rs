@@ -2,10 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
-use pogo_core::{
-    backend::BackendError, id::ClusterName, membership::MembershipError,
-    store::log_store::StoreError,
-};
+use pogo_backend::{BackendError, store::log_store::StoreError};
+use pogo_core::{id::ClusterName, membership::MembershipError};
 
 use crate::{
     NAME,

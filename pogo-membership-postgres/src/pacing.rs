@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use pogo_core::store::log_store::Entry;
+use pogo_backend::store::log_store::Entry;
 use tokio::{sync::watch, time::timeout};
 
 /// The polling interval while the log grows, or if no notifications arrive.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::store::{
+use pogo_backend::store::{
     lock,
     log_store::{ErrorKind, StoreError},
 };

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use pogo_core::{
-    id::{ClusterName, MemberId},
-    store::{
-        Segment, decode,
-        log_store::{Change, Entry, LogReader, SnapshotPage, StoreError, session_id},
-        random_u64,
-    },
+use pogo_backend::store::{
+    Segment, decode,
+    log_store::{Change, Entry, LogReader, SnapshotPage, StoreError, session_id},
+    random_u64,
 };
+use pogo_core::id::{ClusterName, MemberId};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -1,6 +1,13 @@
 //! The requests of a session.
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    ConnectionId, FeedRecord, Segment, StoredRecord, Write, decode, encode, lock,
+    log_store::{
+        self, DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
+        StoredClaim, session_id,
+    },
+};
 use pogo_core::{
     id::MemberId,
     membership::{
@@ -8,13 +15,6 @@ use pogo_core::{
         rows::{RowRequest, RowResponse},
     },
     record::{Key, Stamp},
-    store::{
-        ConnectionId, FeedRecord, Segment, StoredRecord, Write, decode, encode, lock,
-        log_store::{
-            self, DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
-            StoredClaim, session_id,
-        },
-    },
 };
 
 use crate::{

@@ -4,7 +4,8 @@
 
 use std::{fmt, str::FromStr};
 
-use pogo_core::{backend::BackendError, id::ClusterName, shell::Advice};
+use pogo_backend::BackendError;
+use pogo_core::{id::ClusterName, shell::Advice};
 
 use crate::{DEFAULT_CLUSTER, NAME};
 
@@ -73,7 +74,7 @@ const MAX_NAME_BYTES: usize = 50;
 ///
 /// let migration = "supervisor".parse::<Schema>()?.sql();
 /// assert!(migration.contains(r#"CREATE VIEW "supervisor".entities"#));
-/// # Ok::<(), pogo_core::backend::BackendError>(())
+/// # Ok::<(), pogo_backend::BackendError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schema(String);

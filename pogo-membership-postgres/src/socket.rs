@@ -7,10 +7,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    mutant::is_mutated,
-    store::{lock, log_store::StoreError},
-};
+use pogo_backend::store::{lock, log_store::StoreError};
+use pogo_core::mutant::is_mutated;
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},

@@ -7,18 +7,18 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    FeedRecord, KnownState, lock,
+    log_store::{
+        Caller, ErrorKind, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction, NameState,
+        StoreError, session_id,
+    },
+    renewal_interval,
+};
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberId, MemberName, Scope},
     membership::MembershipError,
     record::{Key, Record},
-    store::{
-        FeedRecord, KnownState, lock,
-        log_store::{
-            Caller, ErrorKind, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction,
-            NameState, StoreError, session_id,
-        },
-        renewal_interval,
-    },
 };
 use tokio::sync::Notify;
 use tracing::Level;

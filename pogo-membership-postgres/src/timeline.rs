@@ -13,14 +13,14 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::store::{
+    lock,
+    log_store::{ErrorKind, StoreError, session_id},
+    renewal_interval,
+};
 use pogo_core::{
     id::MemberId,
     membership::{MembershipError, rows::FailoverVerdict},
-    store::{
-        lock,
-        log_store::{ErrorKind, StoreError, session_id},
-        renewal_interval,
-    },
 };
 use tokio::time::sleep;
 

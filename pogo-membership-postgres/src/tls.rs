@@ -2,9 +2,8 @@
 
 use std::{env, sync::Once};
 
-use pogo_core::{
-    backend::{BackendError, BackendUrl, Reloading, Tls, TlsFiles, TlsParameters},
-    store::log_store::StoreError,
+use pogo_backend::{
+    BackendError, BackendUrl, Reloading, Tls, TlsFiles, TlsParameters, store::log_store::StoreError,
 };
 use pogo_net::tls::client::{Verification, client_config};
 #[cfg(feature = "aws-lc-rs")]

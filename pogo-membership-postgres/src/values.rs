@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::{record::Key, store::log_store::StoreError};
+use pogo_backend::store::log_store::StoreError;
+use pogo_core::record::Key;
 use tokio_postgres::{
     Row,
     types::{FromSql, ToSql, Type},

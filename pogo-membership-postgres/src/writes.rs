@@ -8,13 +8,8 @@ use std::{
     sync::Mutex,
 };
 
-use pogo_core::{
-    id::Kind,
-    membership::MembershipError,
-    node::StateSummary,
-    record::Key,
-    store::{BatchSize, StoredRecord, Table, Write, encode, lock, log_store::Intent},
-};
+use pogo_backend::store::{BatchSize, StoredRecord, Table, Write, encode, lock, log_store::Intent};
+use pogo_core::{id::Kind, membership::MembershipError, node::StateSummary, record::Key};
 use tokio::sync::{
     Semaphore, SemaphorePermit,
     oneshot::{self, error::TryRecvError},

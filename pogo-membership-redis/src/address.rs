@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pogo_core::backend::HostPort;
+use pogo_backend::HostPort;
 
 use crate::error::Failure;
 

@@ -2,10 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use pogo_core::{
-    backend::{BackendUrl, Reloading, Tls},
-    store::TlsAdvice,
-};
+use pogo_backend::{BackendUrl, Reloading, Tls, store::TlsAdvice};
 use pogo_net::calls::CallsConfig;
 
 use crate::{

@@ -8,7 +8,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use pogo_core::{membership::MembershipError, store::lock};
+use pogo_backend::store::lock;
+use pogo_core::membership::MembershipError;
 use redis::{Value, cmd};
 use tokio::time::timeout;
 

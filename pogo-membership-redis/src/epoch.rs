@@ -1,12 +1,12 @@
 //! The fencing token epoch (R18).
 
+use pogo_backend::store::{
+    EpochError,
+    log_store::{bump_epoch, read_epoch},
+};
 use pogo_core::{
     id::{ClusterName, Scope},
     membership::MembershipError,
-    store::{
-        EpochError,
-        log_store::{bump_epoch, read_epoch},
-    },
 };
 
 use crate::{config::RedisConfig, store::Store};

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    membership::MembershipError,
-    store::log_store::{ErrorKind, Intent, StoreError},
-};
+use pogo_backend::store::log_store::{ErrorKind, Intent, StoreError};
+use pogo_core::membership::MembershipError;
 use redis::RedisError;
 
 use crate::NAME;

@@ -28,10 +28,8 @@
 //! Only `settling` has a TTL, so the `volatile-*` eviction policies cannot delete other keys.
 
 use percent_encoding::percent_encode_byte;
-use pogo_core::{
-    id::{ClusterName, MemberId, MemberName, Scope},
-    store::{ConnectionId, log_store::session_id},
-};
+use pogo_backend::store::{ConnectionId, log_store::session_id};
+use pogo_core::id::{ClusterName, MemberId, MemberName, Scope};
 
 /// The keys of one scope in one cluster.
 #[derive(Debug, Clone)]
@@ -98,10 +96,8 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::{
-        id::{BootId, Incarnation},
-        store::log_store::SESSION_BYTES,
-    };
+    use pogo_backend::store::log_store::SESSION_BYTES;
+    use pogo_core::id::{BootId, Incarnation};
 
     use super::*;
 

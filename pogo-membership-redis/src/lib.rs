@@ -10,7 +10,7 @@
 //!
 //! See [`RedisOnly`] for the URL parameters and [`RedisConfig`] for configuration in code. In the
 //! source, `keys.rs` has the key layout, and `discovery.rs` finds the primary. The session's protocol is in
-//! `pogo_core::store::log_store`.
+//! `pogo_backend::store::log_store`.
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
 compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
@@ -50,10 +50,7 @@ pub use self::{
     url::RedisOnly,
 };
 
-pub use pogo_core::{
-    backend::{Tls, key},
-    store::EpochError,
-};
+pub use pogo_backend::{Tls, key, store::EpochError};
 pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
 /// The backend's display name.

@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{membership::Storage, store::lock};
+use pogo_backend::store::lock;
+use pogo_core::membership::Storage;
 use tokio::time::sleep;
 
 use crate::{

@@ -3,15 +3,11 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pogo_core::{
-    id::MemberId,
-    node::StateSummary,
-    record::Key,
-    store::{
-        FeedRecord, Segment,
-        log_store::{Change, Entry, LogReader, SnapshotPage, StoreError},
-    },
+use pogo_backend::store::{
+    FeedRecord, Segment,
+    log_store::{Change, Entry, LogReader, SnapshotPage, StoreError},
 };
+use pogo_core::{id::MemberId, node::StateSummary, record::Key};
 use redis::{Cmd, Value, cmd};
 use tokio::time::{Instant, sleep};
 
@@ -163,7 +159,7 @@ fn change(field: &[u8], value: &[u8]) -> Option<Change> {
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::store::log_store::is_consecutive;
+    use pogo_backend::store::log_store::is_consecutive;
 
     use super::*;
 

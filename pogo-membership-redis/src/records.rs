@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::{
-    record::{Key, Record},
-    store::{
-        Segment, StoredRecord, decode,
-        log_store::{SESSION_BYTES, StoredClaim},
-    },
+use pogo_backend::store::{
+    Segment, StoredRecord, decode,
+    log_store::{SESSION_BYTES, StoredClaim},
 };
+use pogo_core::record::{Key, Record};
 
 use crate::reply::Pair;
 

@@ -10,7 +10,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{membership::MembershipError, store::log_store::StoreError};
+use pogo_backend::store::log_store::StoreError;
+use pogo_core::membership::MembershipError;
 use redis::{Pipeline, pipe};
 use tokio::sync::Mutex;
 

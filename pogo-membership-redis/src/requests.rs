@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use pogo_backend::store::{
+    BatchSize, ConnectionId, Segment, StoredRecord, Write, encode,
+    log_store::{
+        DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
+        StoredClaim, is_removal, renew_once, session_id,
+    },
+};
 use pogo_core::{
     id::MemberId,
     membership::{ExpelOutcome, MembershipError, Storage},
     node::StateSummary,
     record::{Key, Stamp},
-    store::{
-        BatchSize, ConnectionId, Segment, StoredRecord, Write, encode,
-        log_store::{
-            DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
-            StoredClaim, is_removal, renew_once, session_id,
-        },
-    },
 };
 use redis::{Value, cmd};
 use tokio::time::Instant;

@@ -12,7 +12,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use pogo_core::{membership::MembershipError, store::lock};
+use pogo_backend::store::lock;
+use pogo_core::membership::MembershipError;
 use redis::{
     Cmd, Value,
     aio::{PubSub, PubSubStream},

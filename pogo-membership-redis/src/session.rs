@@ -2,13 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pogo_core::{
-    membership::MembershipError,
-    store::{
-        Admitted,
-        log_store::{self, Intent},
-    },
+use pogo_backend::store::{
+    Admitted,
+    log_store::{self, Intent},
 };
+use pogo_core::membership::MembershipError;
 use redis::{Cmd, Script, Value};
 
 use crate::{

@@ -9,18 +9,18 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    KnownState, Lanes,
+    log_store::{
+        Caller, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction, NameState, StoreError,
+        session_id,
+    },
+    random_u64,
+};
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
     membership::MembershipError,
     record::{Key, Record},
-    store::{
-        KnownState, Lanes,
-        log_store::{
-            Caller, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction, NameState,
-            StoreError, session_id,
-        },
-        random_u64,
-    },
 };
 use redis::cmd;
 use tracing::Level;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::select_ok;
-use pogo_core::backend::TlsParameters;
+use pogo_backend::TlsParameters;
 use pogo_net::tls::client::{Verification, client_config};
 #[cfg(feature = "aws-lc-rs")]
 use rustls::crypto::aws_lc_rs::default_provider;

@@ -1,13 +1,10 @@
 //! Parsing of `redis://` URLs and their TLS, Sentinel and Cluster variants.
 
-use pogo_core::{
-    backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, Reloading, TlsFiles, UrlSettings,
-        percent_decode,
-    },
-    id::ClusterName,
-    store::parse_quota,
+use pogo_backend::{
+    Backend, BackendError, BackendUrl, Backends, Login, Reloading, TlsFiles, UrlSettings,
+    percent_decode, store::parse_quota,
 };
+use pogo_core::id::ClusterName;
 use pogo_net::calls::CallsUrl;
 
 use crate::{LOG, address::Servers, config::RedisConfig, membership::RedisMembership};

@@ -1,6 +1,6 @@
 //! URL parameters that gossip and calls over a store have in common.
 
-use pogo_core::backend::{BackendError, BackendUrl};
+use pogo_backend::{BackendError, BackendUrl};
 
 /// A parameter that has two names, as the URL gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
+use pogo_backend::random;
 use pogo_core::{
-    backend::random,
     codec::Refusal,
     membership::{Incoming, Stream},
 };

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pogo_core::store::lock;
+use pogo_backend::store::lock;
 
 /// The shortest time between two warnings of one kind.
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -3,11 +3,9 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use pogo_core::{
-    invisible::Escaped,
-    runtime::{
-        Backends, Builder, ChildContext, ChildError, CustomerError, Exit, IntoExit, Job, internal,
-    },
+use pogo_core::invisible::Escaped;
+use pogo_runtime::{
+    Backends, Builder, ChildContext, ChildError, CustomerError, Exit, IntoExit, Job, internal,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

@@ -12,10 +12,10 @@ use std::{
 use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Signal, Status},
-    runtime::{
-        Stopped, Supervisor,
-        internal::{self, sharding},
-    },
+};
+use pogo_runtime::{
+    Stopped, Supervisor,
+    internal::{self, sharding},
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};

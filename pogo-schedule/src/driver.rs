@@ -10,10 +10,10 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use pogo_core::{
     invisible::Escaped,
     node::{Signal, StopReason},
-    runtime::{
-        BusyGuard, ChildContext, CustomerError, Exit,
-        internal::{self, schedule_meter},
-    },
+};
+use pogo_runtime::{
+    BusyGuard, ChildContext, CustomerError, Exit,
+    internal::{self, schedule_meter},
 };
 use tokio::{
     sync::watch,

@@ -5,9 +5,10 @@
 //! or [`trigger`] it.
 //!
 //! ```
-//! # use pogo_core::{runtime::{Child, ChildContext, Exit, MemoryOnly}, spec::ChildSpec};
+//! # use pogo_runtime::{Child, ChildContext, Exit, MemoryOnly};
+//! # use pogo_core::spec::ChildSpec;
 //! # use pogo_schedule::{self as schedule, Run, Schedule, ScheduleState};
-//! # type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
+//! # type Supervisor = pogo_runtime::Supervisor<MemoryOnly>;
 //! struct Report;
 //!
 //! impl Child for Report {

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use pogo_core::runtime::internal::{OutcomeLabel, ScheduleMeter};
+use pogo_runtime::internal::{OutcomeLabel, ScheduleMeter};
 
 use crate::{Outcome, RunRecord, machine::is_missed};
 

@@ -11,12 +11,10 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use pogo_core::{
-    id::FencingToken,
-    runtime::{
-        BlockingError, ChildContext, Exit, Stopped, Supervisor,
-        internal::{error_text, is_customers},
-    },
+use pogo_core::id::FencingToken;
+use pogo_runtime::{
+    BlockingError, ChildContext, Exit, Stopped, Supervisor,
+    internal::{error_text, is_customers},
 };
 use tokio::sync::{SetOnce, watch};
 

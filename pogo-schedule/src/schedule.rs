@@ -8,9 +8,9 @@ use std::{
 
 use pogo_core::{
     id::ChildId,
-    runtime::{ChildContext, Exit},
     spec::{ChildSpec, Handover, Restart},
 };
+use pogo_runtime::{ChildContext, Exit};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -11,7 +11,9 @@ use pogo_membership_postgres::PostgresOnly;
 #[cfg(any(feature = "redis", feature = "redis-ring"))]
 use pogo_membership_redis::RedisOnly;
 
-use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly};
+use pogo_runtime::{
+    Backend, BackendError, BackendUrl, Backends, MemoryOnly, internal::ApplicationBackends,
+};
 
 /// Opens any backend that is compiled into this build, given its URL.
 ///
@@ -35,6 +37,8 @@ use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly
 /// ```
 #[derive(Debug)]
 pub struct AllBackends;
+
+impl ApplicationBackends for AllBackends {}
 
 impl Backends for AllBackends {
     fn open(url: &str) -> Result<Backend, BackendError> {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
-use pogo_core::runtime::internal::reference_to;
+use pogo_runtime::internal::reference_to;
 use tokio::time::timeout;
 
 use crate::{CallError, Callable, ChildId, Listing, Stopped, backend::SupervisorOver};

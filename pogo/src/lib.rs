@@ -21,11 +21,11 @@ mod workers;
 pub use pogo_core::{
     id::{ChildId, FencingToken},
     node::{ChildInfo, Listing, Status, StopReason},
-    runtime::{
-        CallError, Callable, Child, ChildContext, ChildError, ChildKinds, ChildRef, CustomerError,
-        Exit, Job, StartError, Stopped,
-    },
     spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown, limits},
+};
+pub use pogo_runtime::{
+    CallError, Callable, Child, ChildContext, ChildError, ChildKinds, ChildRef, CustomerError,
+    Exit, Job, StartError, Stopped,
 };
 
 pub use self::{
@@ -41,11 +41,11 @@ pub use pogo_core::{id, membership};
 
 /// One member of a cluster, with every backend of this build.
 #[cfg(not(doc))]
-pub type Supervisor = pogo_core::runtime::Supervisor<backend::AllBackends>;
+pub type Supervisor = pogo_runtime::Supervisor<backend::AllBackends>;
 
 /// Configures and starts a [`Supervisor`].
 #[cfg(not(doc))]
-pub type Builder = pogo_core::runtime::Builder<backend::AllBackends>;
+pub type Builder = pogo_runtime::Builder<backend::AllBackends>;
 
 // The page of a type alias has no methods without JavaScript, and no link leads to it. The documentation therefore
 // shows the generic types in place of their aliases.
@@ -56,7 +56,7 @@ pub type Builder = pogo_core::runtime::Builder<backend::AllBackends>;
 ///
 #[cfg(doc)]
 #[doc(inline)]
-pub use pogo_core::runtime::Supervisor;
+pub use pogo_runtime::Supervisor;
 
 /// Configures and starts a [`Supervisor`].
 ///
@@ -64,7 +64,7 @@ pub use pogo_core::runtime::Supervisor;
 ///
 #[cfg(doc)]
 #[doc(inline)]
-pub use pogo_core::runtime::Builder;
+pub use pogo_runtime::Builder;
 
 #[doc(inline)]
 pub use pogo_entity as entity;
@@ -182,7 +182,7 @@ pub use pogo_schedule as schedule;
 /// }
 /// ```
 pub mod memory {
-    pub use pogo_core::memory::{Backup, Faults, HubConfig, MemoryBackend};
+    pub use pogo_membership_memory::{Backup, Faults, HubConfig, MemoryBackend};
 }
 
 #[cfg(doc)]

@@ -1,6 +1,6 @@
 //! Renders metrics in the Prometheus text format.
 
-use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor, internal};
+use pogo_runtime::{MetricsRegistry, Stopped, Supervisor, internal};
 
 /// Returns the member's [`Metrics`](crate::monitor::Metrics) and the process's [`traffic_text`] in the
 /// Prometheus text format. Serve it as `text/plain; version=0.0.4`.
@@ -50,8 +50,8 @@ pub fn traffic_metrics() -> MetricsRegistry {
 
 #[cfg(any(feature = "gossip", feature = "libp2p"))]
 mod traffic {
-    use pogo_core::runtime::{
-        Histogram,
+    use pogo_core::histogram::Histogram;
+    use pogo_runtime::{
         MetricKind::{self, Counter, Gauge},
         MetricsRegistry,
     };

@@ -5,8 +5,10 @@ pub mod child {
     pub use pogo_core::{
         id::{Generation, Kind, RunId},
         node::{AllowList, MissingState},
-        runtime::{BusyGuard, Calling, IntoExit, Replied, ReplyTo, StopDeadline, Watchdog},
         spec::{AppStatus, Handover, Labels, PlacementRules},
+    };
+    pub use pogo_runtime::{
+        BusyGuard, Calling, IntoExit, Replied, ReplyTo, StopDeadline, Watchdog,
     };
 
     pub use crate::{call_all::CallingAll, workers::Worker};
@@ -18,21 +20,22 @@ pub mod cluster {
         id::{BootId, ClusterName, Incarnation, MemberId, MemberName, Scope, SetName},
         membership::{DownReason, MemberStatus},
         node::{DrainReport, Drained, LeavePlan, MemberView, Started, Terminated},
-        runtime::{ApplyOptions, ApplyReport, Batch, Disagreement, DrainOutcome, Leaving},
     };
+    pub use pogo_runtime::{ApplyOptions, ApplyReport, Batch, Disagreement, DrainOutcome, Leaving};
 }
 
 /// Events, metrics, health, and explanations of what a child is waiting for.
 pub mod monitor {
     pub use pogo_core::{
+        histogram::Histogram,
         membership::Health,
         node::{
             Ending, Event, Exclusion, ExitReason, Explanation, FailedChild, LastFailure,
             PendingReason, StopDelay, StuckWrites,
         },
-        runtime::{
-            CallMetrics, ChildWatch, EventItem, Events, Histogram, Metrics, ModeChange, Snapshot,
-        },
+    };
+    pub use pogo_runtime::{
+        CallMetrics, ChildWatch, EventItem, Events, Metrics, ModeChange, Snapshot,
     };
 
     pub use crate::metrics::{metrics_text, traffic_metrics, traffic_text};
@@ -40,7 +43,7 @@ pub mod monitor {
 
 /// Backups of a cluster, and the stored state of its children.
 pub mod snapshot {
-    pub use pogo_core::runtime::{
+    pub use pogo_runtime::{
         ChildState, ClusterSnapshot, DataLoss, ReplacedState, RestoreOptions, RestoreReport,
         RetireError, ShardedKind, SnapshotFile, SnapshotStream, SnapshotSummary, StateChoice,
         StateVersion, UnfinishedRestore,
@@ -53,12 +56,12 @@ pub mod error {
         id::IdError,
         membership::MembershipError,
         node::{AllowListError, RequestError, StartChildError},
-        runtime::{
-            AlarmError, ApplyError, BackendError, BlockingError, CheckpointError, ChildStateError,
-            HandOverError, LookupError, PollError, SnapshotError, SnapshotFormatError, StateError,
-            WaitError,
-        },
         spec::{AppStatusError, SpecError},
+    };
+    pub use pogo_runtime::{
+        AlarmError, ApplyError, BackendError, BlockingError, CheckpointError, ChildStateError,
+        HandOverError, LookupError, PollError, SnapshotError, SnapshotFormatError, StateError,
+        WaitError,
     };
 
     pub use crate::{call_all::CallAllError, prepare::PrepareError};
@@ -68,24 +71,21 @@ pub mod error {
 ///
 /// Rule numbers such as R13 refer to `design/algorithm/` in the repository.
 pub mod backend {
-    pub use pogo_core::{
-        id, membership, placement, record,
-        runtime::{Backend, BackendUrl, Backends, MemoryOnly, Naming},
-        time,
-    };
+    pub use pogo_core::{id, membership, placement, record, time};
+    pub use pogo_runtime::{Backend, BackendUrl, Backends, MemoryOnly, Naming};
 
     pub use crate::backends::AllBackends;
 
     /// A [`Supervisor`](crate::Supervisor) whose builder opens the backends `B`.
     #[cfg(doc)]
-    pub type SupervisorOver<B> = pogo_core::runtime::Supervisor<B>;
+    pub type SupervisorOver<B> = pogo_runtime::Supervisor<B>;
     // Unlike an alias, a re-export gives the type this name in the compiler's messages.
     #[cfg(not(doc))]
-    pub use pogo_core::runtime::Supervisor as SupervisorOver;
+    pub use pogo_runtime::Supervisor as SupervisorOver;
 
     /// A [`Builder`](crate::Builder) that opens the backends `B`.
     #[cfg(doc)]
-    pub type BuilderOver<B> = pogo_core::runtime::Builder<B>;
+    pub type BuilderOver<B> = pogo_runtime::Builder<B>;
     #[cfg(not(doc))]
-    pub use pogo_core::runtime::Builder as BuilderOver;
+    pub use pogo_runtime::Builder as BuilderOver;
 }

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use pogo_core::{
-    membership::MembershipError,
-    runtime::{BackendError, BackendUrl},
-};
+use pogo_core::membership::MembershipError;
+use pogo_runtime::{BackendError, BackendUrl};
 
 /// The reason why [`prepare`] has failed.
 #[derive(thiserror::Error)]

@@ -2,13 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, time::Duration};
 
-use pogo_core::{
-    id::IdError,
-    node::RequestError,
-    runtime::{
-        LookupError, PollError, ReplyTo,
-        internal::{self, Protocol},
-    },
+use pogo_core::{id::IdError, node::RequestError};
+use pogo_runtime::{
+    LookupError, PollError, ReplyTo,
+    internal::{self, Protocol},
 };
 use serde::{Serialize, de::DeserializeOwned};
 

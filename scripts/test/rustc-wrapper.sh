@@ -3,10 +3,11 @@
 # not their test programs. A Cargo profile cannot distinguish the two.
 
 # The other packages mostly wait for I/O, and would take several times as long to build.
-PACKAGES=(pogo-core pogo-entity pogo-gossip pogo-membership-gossip pogo-membership-libp2p pogo-net pogo-schedule pogo-sim
-    pogo-test-support)
+PACKAGES=(pogo-backend pogo-core pogo-entity pogo-gossip pogo-membership-gossip pogo-membership-libp2p pogo-membership-memory
+    pogo-net pogo-runtime pogo-schedule pogo-sim pogo-test-support)
 # These test programs compute, so optimizing them saves more time than it costs. Each entry is a package and a target.
-TEST_PROGRAMS=(pogo-core::pogo_core pogo-entity::pogo_entity pogo-gossip::pogo_gossip)
+TEST_PROGRAMS=(pogo-backend::pogo_backend pogo-core::pogo_core pogo-entity::pogo_entity pogo-gossip::pogo_gossip
+    pogo-membership-memory::pogo_membership_memory pogo-runtime::pogo_runtime)
 
 should_optimize() {
     # Cargo passes a level if the profile optimizes, as in a release build.

@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use pogo_core::runtime::{MemoryOnly, Supervisor};
+use pogo_runtime::{MemoryOnly, Supervisor};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]

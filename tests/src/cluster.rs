@@ -12,11 +12,11 @@ use std::{
 use pogo_core::{
     id::{BootId, ChildId, IdError, Kind, MemberName, RequestId, RunId},
     membership::{Event, MemberMetadata, MembershipError, MembershipRequest, NameChoice},
-    memory::{Crash, Hub, HubConfig, SessionId},
     node::{Config, Contact, ExitReason, Input, Node, Output, Reply, Request, RunEnd, StartMode},
     spec::{Args, ChildSpec},
     time::{Now, Timestamp, WallTime},
 };
+use pogo_membership_memory::{Crash, Hub, HubConfig, SessionId};
 
 /// Counters for the work done by all nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -303,6 +303,7 @@ impl Member {
         }
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other outputs need no response")]
     fn execute(&mut self, hub: &mut Hub, now: Now, output: Output) {
         match output {
             Output::Membership(id, request) => {
@@ -325,7 +326,7 @@ impl Member {
                 self.inputs.push_back(Input::Contact(Contact { lease, answered: Vec::new() }));
             }
             Output::Reply(_, reply) => self.replies.push(reply),
-            Output::Rejoin | Output::Absorb { .. } | Output::Event(_) | Output::Stopped | _ => {}
+            _ => {}
         }
     }
 }

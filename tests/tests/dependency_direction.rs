@@ -9,6 +9,10 @@ use std::process::Command;
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
 const CORE: &[&str] = &["pogo-core"];
+const BACKEND_SUPPORT: &[&str] = &["pogo-backend"];
+const MEMORY: &[&str] = &["pogo-membership-memory"];
+/// The runtime, and the crates that it builds on.
+const RUNTIME: &[&str] = &["pogo-runtime", "pogo-membership-memory", "pogo-backend", "pogo-core"];
 const GOSSIP: &[&str] = &["pogo-gossip"];
 const NET: &[&str] = &["pogo-net"];
 const BACKENDS: &[&str] = &[
@@ -23,32 +27,45 @@ const BACKENDS: &[&str] = &[
 const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "pogo-tests",
-        &[&["pogo-examples", "pogo-cli", "pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE],
+        &[
+            &["pogo-examples", "pogo-cli", "pogo", "pogo-sim", "pogo-conformance"],
+            BACKENDS,
+            RUNTIME,
+        ],
     ),
     ("pogo-fault-tests", &[&["pogo"], CORE]),
     ("pogo-mistakes", &[&["pogo"]]),
-    ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, NET, CORE]),
-    ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, NET, CORE]),
-    ("pogo", &[&["pogo-http", "pogo-schedule", "pogo-entity", "pogo-macros"], BACKENDS, CORE]),
-    ("pogo-http", &[&["pogo-schedule", "pogo-entity", "pogo-macros"], NET, CORE]),
-    ("pogo-sim", &[&["pogo-schedule", "pogo-entity"], GOSSIP, CORE]),
-    ("pogo-schedule", &[CORE]),
-    ("pogo-entity", &[&["pogo-macros"], CORE]),
+    ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, NET, RUNTIME]),
+    ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, NET, RUNTIME]),
+    ("pogo", &[&["pogo-http", "pogo-schedule", "pogo-entity", "pogo-macros"], BACKENDS, RUNTIME]),
+    ("pogo-http", &[&["pogo-schedule", "pogo-entity", "pogo-macros"], NET, RUNTIME]),
+    ("pogo-sim", &[&["pogo-schedule", "pogo-entity"], GOSSIP, RUNTIME]),
+    ("pogo-schedule", &[RUNTIME]),
+    ("pogo-entity", &[&["pogo-macros"], RUNTIME]),
+    ("pogo-test-support", &[RUNTIME]),
+    ("pogo-runtime", &[MEMORY, BACKEND_SUPPORT, CORE]),
     ("pogo-conformance", &[CORE]),
-    ("pogo-membership-gossip", &[GOSSIP, NET, CORE]),
-    ("pogo-membership-etcd", &[NET, CORE]),
-    ("pogo-membership-postgres", &[NET, CORE]),
-    ("pogo-membership-redis", &[NET, CORE]),
-    ("pogo-membership-libp2p", &[GOSSIP, NET, CORE]),
-    ("pogo-gossip", &[CORE]),
-    ("pogo-net", &[CORE]),
-    ("pogo-test-support", &[CORE]),
+    ("pogo-membership-gossip", &[GOSSIP, NET, BACKEND_SUPPORT, CORE]),
+    ("pogo-membership-etcd", &[NET, BACKEND_SUPPORT, CORE]),
+    ("pogo-membership-postgres", &[NET, BACKEND_SUPPORT, CORE]),
+    ("pogo-membership-redis", &[NET, BACKEND_SUPPORT, CORE]),
+    ("pogo-membership-libp2p", &[GOSSIP, NET, BACKEND_SUPPORT, CORE]),
+    ("pogo-gossip", &[BACKEND_SUPPORT, CORE]),
+    ("pogo-net", &[BACKEND_SUPPORT, CORE]),
+    ("pogo-membership-memory", &[BACKEND_SUPPORT, CORE]),
+    ("pogo-backend", &[CORE]),
     ("pogo-macros", &[]),
     ("pogo-core", &[]),
 ];
 
-/// Test support crates that any crate may use as dev-dependencies.
-const TEST_ONLY: &[&str] = &["pogo-sim", "pogo-conformance", "pogo-test-support"];
+/// The crates that any crate may use as dev-dependencies.
+const TEST_ONLY: &[&str] = &[
+    "pogo-sim",
+    "pogo-conformance",
+    "pogo-test-support",
+    "pogo-runtime",
+    "pogo-membership-memory",
+];
 
 /// Runtime, clock and randomness crates that the core may use only with the `runtime` feature.
 const IMPURE: &[&str] = &[

@@ -189,7 +189,11 @@ const LIMITS: &[(&str, &str, &[&str])] = &[
     ("State of an entity", "pogo-entity/src/space.rs", &["STATE_BYTES"]),
     ("Idempotency key", "pogo-entity/src/reference.rs", &["KEY_BYTES"]),
     ("Idempotency keys of an entity", "pogo-entity/src/entity.rs", &["MAX_KEYS"]),
-    ("Running sharded entities per member", "pogo-core/src/host/mod.rs", &["DEFAULT_MAX_RUNNING"]),
+    (
+        "Running sharded entities per member",
+        "pogo-runtime/src/host/mod.rs",
+        &["DEFAULT_MAX_RUNNING"],
+    ),
     ("Request or reply between members", CORE_LIMITS, &["CALL_BYTES"]),
     ("Pending requests of a child", CORE_LIMITS, &["CALLS_WAITING"]),
     ("Their size, if they come from other members", CORE_LIMITS, &["CALL_BYTES_WAITING"]),
@@ -254,43 +258,43 @@ fn is_public(code: &str) -> bool {
     code.starts_with("pub ") || code.starts_with(|c: char| c.is_ascii_uppercase())
 }
 
-/// Source paths in `pogo-core` whose items the `pogo` crate re-exports.
+/// Source paths whose items the `pogo` crate re-exports.
 const REEXPORTED: &[&str] = &[
-    "id.rs",
-    "membership",
-    "memory/backend.rs",
-    "memory/config.rs",
-    "memory/fault_handle.rs",
-    "node/interface/event.rs",
-    "node/interface/input.rs",
-    "node/interface/inspect.rs",
-    "node/interface/request.rs",
-    "placement",
-    "record.rs",
-    "runtime/builder/mod.rs",
-    "runtime/child/context.rs",
-    "runtime/child/definition.rs",
-    "runtime/error.rs",
-    "runtime/handle/child_ref.rs",
-    "runtime/handle/children.rs",
-    "runtime/handle/events.rs",
-    "runtime/handle/leaving.rs",
-    "runtime/handle/listing.rs",
-    "runtime/handle/members.rs",
-    "runtime/handle/monitoring.rs",
-    "runtime/handle/supervisor.rs",
-    "runtime/messages/events/mod.rs",
-    "runtime/metrics/mod.rs",
-    "runtime/simulation/child_runner.rs",
-    "spec.rs",
-    "time",
+    "pogo-core/src/id.rs",
+    "pogo-core/src/membership",
+    "pogo-core/src/node/interface/event.rs",
+    "pogo-core/src/node/interface/input.rs",
+    "pogo-core/src/node/interface/inspect.rs",
+    "pogo-core/src/node/interface/request.rs",
+    "pogo-core/src/placement",
+    "pogo-core/src/record.rs",
+    "pogo-core/src/spec.rs",
+    "pogo-core/src/time",
+    "pogo-membership-memory/src/backend.rs",
+    "pogo-membership-memory/src/config.rs",
+    "pogo-membership-memory/src/fault_handle.rs",
+    "pogo-runtime/src/builder/mod.rs",
+    "pogo-runtime/src/child/context.rs",
+    "pogo-runtime/src/child/definition.rs",
+    "pogo-runtime/src/error.rs",
+    "pogo-runtime/src/handle/child_ref.rs",
+    "pogo-runtime/src/handle/children.rs",
+    "pogo-runtime/src/handle/events.rs",
+    "pogo-runtime/src/handle/leaving.rs",
+    "pogo-runtime/src/handle/listing.rs",
+    "pogo-runtime/src/handle/members.rs",
+    "pogo-runtime/src/handle/monitoring.rs",
+    "pogo-runtime/src/handle/supervisor.rs",
+    "pogo-runtime/src/messages/events/mod.rs",
+    "pogo-runtime/src/metrics/mod.rs",
+    "pogo-runtime/src/simulation/child_runner.rs",
 ];
 
 #[test]
 fn public_api_docs_cite_no_rule_numbers() {
     let mut files = Vec::new();
     for shown in REEXPORTED {
-        let path = root().join("pogo-core/src").join(shown);
+        let path = root().join(shown);
         if path.is_dir() { source_files(&path, &mut files) } else { files.push(path) }
     }
     let mut seen = 0;
@@ -313,7 +317,7 @@ fn public_api_docs_cite_no_rule_numbers() {
 
 /// Source directories that must log under a stable `tracing` target.
 const LOGS: &[&str] = &[
-    "pogo-core/src",
+    "pogo-backend/src",
     "pogo-gossip/src",
     "pogo-http/src",
     "pogo-membership-etcd/src",
@@ -321,6 +325,7 @@ const LOGS: &[&str] = &[
     "pogo-membership-libp2p/src",
     "pogo-membership-postgres/src",
     "pogo-membership-redis/src",
+    "pogo-runtime/src",
     "pogo-schedule/src",
 ];
 
@@ -374,7 +379,17 @@ fn every_rule_that_the_code_cites_is_explained() {
     assert_eq!(explained, (1..=54).collect(), "rules in design/algorithm");
 
     let mut files = Vec::new();
-    for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
+    for directory in [
+        "pogo-core",
+        "pogo-backend",
+        "pogo-membership-memory",
+        "pogo-runtime",
+        "pogo",
+        "pogo-sim",
+        "pogo-cli",
+        "examples",
+        "tests",
+    ] {
         source_files(&root().join(directory), &mut files);
     }
     assert!(files.len() > 20, "only {} source files found", files.len());
@@ -388,7 +403,14 @@ fn every_rule_that_the_code_cites_is_explained() {
 #[test]
 fn backend_mutants_match_the_documented_table() {
     let mut files = Vec::new();
-    for directory in LOGS.iter().chain(&["pogo-entity/src", "pogo-net/src", "pogo-sim/src"]) {
+    let others = [
+        "pogo-core/src",
+        "pogo-entity/src",
+        "pogo-membership-memory/src",
+        "pogo-net/src",
+        "pogo-sim/src",
+    ];
+    for directory in LOGS.iter().chain(&others) {
         source_files(&root().join(directory), &mut files);
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");

@@ -1,13 +1,22 @@
-//! Finds the imports within a top-level module of `pogo-core`, for the tests of its layers.
+//! Finds the imports within the node or the runtime, for the tests of its layers.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// Returns the directory of the top-level module `top`.
+/// The value of `top` for the root of `pogo-runtime`. Any other value is a top-level module of `pogo-core`.
+pub(crate) const RUNTIME: &str = "pogo_runtime";
+
+/// Returns the directory of the module `top`.
 pub(crate) fn root(top: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../pogo-core/src").join(top)
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+
+    if top == RUNTIME {
+        workspace.join("pogo-runtime/src")
+    } else {
+        workspace.join("pogo-core/src").join(top)
+    }
 }
 
 /// Returns every path that begins with `crate`, `super` or `self`. Expands the braces of `use` declarations.
@@ -43,7 +52,7 @@ fn resolve(top: &str, from: &str, path: &[String]) -> Option<String> {
     let mut resolved: Vec<&str> = [top].into_iter().chain(from.split("::")).collect();
     for segment in path {
         match segment.as_str() {
-            "crate" => resolved.clear(),
+            "crate" => resolved.truncate(usize::from(top == RUNTIME)),
             "super" => _ = resolved.pop(),
             "self" => {}
             name => resolved.push(name),

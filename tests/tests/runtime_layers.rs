@@ -1,11 +1,12 @@
-//! Checks the imports and calls between the modules of `pogo-core/src/runtime`, as `architecture.md` describes them.
+//! Checks the imports and calls between the modules of `pogo-runtime/src`, as `architecture.md` describes them.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use crate::imports::{imports, root};
+use crate::imports::{RUNTIME, imports, root};
 
 /// The modules of the runtime, lowest layer first. Each may import only its own layer and earlier ones.
 const LAYERS: &[&[&str]] = &[
+    &["host"],
     &["primitives", "error", "metrics"],
     &["messages"],
     &["child"],
@@ -14,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["operations"],
     &["driver"],
     &["builder", "simulation"],
-    &["internal"],
+    &["internal", "fuzz"],
 ];
 
 /// The imports that point upwards, each with the importing module. `architecture.md` gives the reasons.
@@ -23,14 +24,14 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("child::run", "handle::supervisor::Supervisor"),
 ];
 
-/// A re-export of `runtime` is in no layer, so importing one fails this test too.
+/// A re-export of the crate is in no layer, so importing one fails this test too.
 #[test]
 fn only_the_exceptions_import_a_higher_layer() {
-    let mut allowed = Vec::new();
+    let mut allowed = vec!["LOG", "JOIN_LOG"];
     let mut upwards = BTreeSet::new();
     for layer in LAYERS {
         allowed.extend_from_slice(layer);
-        let all = layer.iter().flat_map(|it| imports("runtime", it));
+        let all = layer.iter().flat_map(|it| imports(RUNTIME, it));
         upwards
             .extend(all.filter(|(_, path)| !allowed.contains(&path.split("::").next().unwrap())));
     }
@@ -41,18 +42,18 @@ fn only_the_exceptions_import_a_higher_layer() {
 #[test]
 fn every_module_is_in_a_layer() {
     let mut entries = BTreeSet::new();
-    for entry in fs::read_dir(root("runtime")).unwrap() {
+    for entry in fs::read_dir(root(RUNTIME)).unwrap() {
         entries.insert(entry.unwrap().path().file_stem().unwrap().to_str().unwrap().to_owned());
     }
-    let listed = LAYERS.concat().into_iter().chain(["mod"]).map(str::to_owned).collect();
+    let listed = LAYERS.concat().into_iter().chain(["lib"]).map(str::to_owned).collect();
     assert_eq!(entries, listed);
-    assert!(entries.len() <= 13, "put the new module in one of the groups");
+    assert!(entries.len() <= 15, "put the new module in one of the groups");
 }
 
 /// A method needs no import, so a private one would hide its callers from the test of the imports.
 #[test]
 fn operations_add_only_public_methods_to_the_handle() {
-    for (file, source) in sources(&root("runtime").join("operations")) {
+    for (file, source) in sources(&root(RUNTIME).join("operations")) {
         let methods = methods_of("Supervisor", &source).into_iter();
         let private: Vec<_> = methods.filter(|method| !method.is_public).collect();
 
@@ -64,12 +65,12 @@ fn operations_add_only_public_methods_to_the_handle() {
 
 #[test]
 fn the_handle_calls_no_method_of_the_operations() {
-    let operations = sources(&root("runtime").join("operations"));
+    let operations = sources(&root(RUNTIME).join("operations"));
     let methods: Vec<_> =
         operations.iter().flat_map(|(_, source)| methods_of("Supervisor", source)).collect();
     assert!(methods.contains(&Method { name: "restore_snapshot", is_public: true }));
 
-    for (file, source) in sources(&root("runtime").join("handle")) {
+    for (file, source) in sources(&root(RUNTIME).join("handle")) {
         let called: Vec<_> = methods.iter().filter(|method| calls(&source, method.name)).collect();
         assert!(called.is_empty(), "{file} calls up into `operations`: {called:?}");
     }

@@ -7,7 +7,7 @@ use pogo::{
     Builder, ChildId, ChildSpec, Exclusivity, FencingToken, Listing, StopReason, Supervisor,
     monitor::Event,
 };
-use pogo_core::memory::HubConfig;
+use pogo_membership_memory::HubConfig;
 
 use crate::cluster::{
     Cluster, Order, accepted, eventually, listen, members_of, next, owned_by, running, started,

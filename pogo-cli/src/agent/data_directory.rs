@@ -5,7 +5,7 @@
 use std::{env, path::PathBuf};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use pogo_core::backend::{BackendUrl, Waiver, user_state_directory};
+use pogo_backend::{BackendUrl, Waiver, user_state_directory};
 
 use super::log::TARGET;
 

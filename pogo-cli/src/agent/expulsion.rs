@@ -1,6 +1,6 @@
 //! Turns fast failover off on systems where programs can outlive a killed agent (R43).
 
-use pogo_core::backend::BackendUrl;
+use pogo_backend::BackendUrl;
 
 /// The beginnings of the schemes whose URLs have the parameter `expel`.
 const STORES: [&str; 4] = ["etcd", "postgres", "redis", "valkey"];

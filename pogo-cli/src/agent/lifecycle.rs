@@ -7,7 +7,7 @@ use pogo::{
     cluster::{DrainReport, MemberStatus, MemberView},
     monitor::{Event, EventItem},
 };
-use pogo_core::runtime::internal::{self, EventFilter};
+use pogo_runtime::internal::{self, EventFilter};
 
 use super::shutdown::ShutdownSignal;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use pogo::{Supervisor, http::Figures};
-use pogo_core::runtime::MetricsRegistry;
+use pogo_runtime::MetricsRegistry;
 
 use crate::kinds::service_monitor::{Board, register_metrics};
 

@@ -217,7 +217,7 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     // A program can outlive the agent, so the agent's death must not free the program's claim.
     pogo_net::proof::withhold();
     let builder = builder.backend(expulsion::backend_url(&backend));
-    let builder = pogo_core::runtime::internal::with_own_startup(builder);
+    let builder = pogo_runtime::internal::with_own_startup(builder);
     let builder = if args.wallets { builder.kind(Wallet::kind()) } else { builder };
     #[cfg(feature = "postgres")]
     let builder = args.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));

@@ -7,7 +7,7 @@ use std::{
 
 use hyper::Method;
 use pogo::Status;
-use pogo_core::backend::Waiver;
+use pogo_backend::Waiver;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

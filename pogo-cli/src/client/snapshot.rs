@@ -16,7 +16,7 @@ use futures_util::stream;
 use http_body_util::BodyExt;
 use hyper::{Method, body::Incoming};
 use pogo::snapshot::{RestoreOptions, RestoreReport, SnapshotFile, SnapshotSummary};
-use pogo_core::backend::Waiver;
+use pogo_backend::Waiver;
 use pogo_http::spool::Spool;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

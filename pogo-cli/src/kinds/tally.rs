@@ -7,7 +7,7 @@ use pogo::{
     Builder, Child, ChildContext, Exit,
     entity::{Context, Entity, Handlers, Reply},
 };
-use pogo_core::runtime::internal::EntitySettings;
+use pogo_runtime::internal::EntitySettings;
 use serde::{Deserialize, Serialize};
 
 use super::payer::Payer;

@@ -1,7 +1,7 @@
 //! Normalizes user-entered backend URLs.
 
 use pogo::gossip::GossipOnly;
-use pogo_core::runtime::BackendUrl;
+use pogo_runtime::BackendUrl;
 
 use super::option_name;
 

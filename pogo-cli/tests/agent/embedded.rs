@@ -13,7 +13,7 @@ use pogo::{
     http::Server,
     memory::MemoryBackend,
 };
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 

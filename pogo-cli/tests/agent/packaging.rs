@@ -6,10 +6,8 @@ use std::{
     path::Path,
 };
 
-use pogo_core::{
-    membership::Storage,
-    runtime::{Metrics, internal::entity_metrics::TurnOutcome},
-};
+use pogo_core::membership::Storage;
+use pogo_runtime::{Metrics, internal::entity_metrics::TurnOutcome};
 use serde_json::{Value, json};
 
 use super::{

@@ -10,7 +10,7 @@ use pogo::{
     Status, Supervisor,
     entity::{Context, EffectId, Entity, Handlers, Reply},
 };
-use pogo_core::memory::{HubConfig, MemoryBackend};
+use pogo_membership_memory::{HubConfig, MemoryBackend};
 use pogo_test_support::wait::blocking::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

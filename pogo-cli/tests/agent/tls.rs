@@ -8,7 +8,7 @@ use super::{
     reload::{ALLOW_SHELL, Member},
 };
 use pogo::{Supervisor, http};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 /// Generates a self-signed CA certificate for `name`, as `openssl req -x509` does.

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use pogo::backend::{AllBackends, Backends};
+use pogo_backend::SystemClock;
 use pogo_core::{
     id::BootId,
     membership::{Join, MemberMetadata, MemberStatus, NameChoice, OwnedUpdate, Session},
     record::Key,
-    runtime::SystemClock,
 };
 
 use super::process::{Agent, pogo, wait_for};

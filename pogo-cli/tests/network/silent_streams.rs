@@ -9,7 +9,7 @@ use std::{
 };
 
 use pogo::{Supervisor, backend::membership::Stream, cluster::MemberName};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use pogo_test_support::{by_tier, record_latency};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, split},

@@ -221,7 +221,6 @@ impl Entry {
     }
 
     /// Returns the record of this entry with another `state`. Its place in the history is the same.
-    #[cfg(feature = "runtime")]
     pub(crate) fn to_record_with(&self, state: Bytes) -> Option<Record> {
         let value = self.encode(state, None).ok()?;
         Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))

@@ -17,7 +17,7 @@ pub(crate) fn fork_key(id: &ChildId, branch: Branch) -> Key {
 }
 
 /// Returns the key of the claim that protects the record `key`, if that is a child's state.
-pub(crate) fn claim_of_state(key: &Key) -> Option<Key> {
+pub fn claim_of_state(key: &Key) -> Option<Key> {
     key.as_str().strip_prefix("state/").map(Key::new)
 }
 

@@ -48,23 +48,18 @@ mod writer;
 pub(crate) use self::{
     entry::{Alarm, Content, Entry},
     fork::Delivery,
-    keys::{claim_of_state, fork_key, state_key},
+    keys::{fork_key, state_key},
     life::{Life, SpecPosition},
-    operator::{Target, decide},
+    operator::{Decision, Target, accept, decide},
     order::{Branch, History},
     replica::{Inheritance, Observer, Replica},
-    restore::{Restore, restore, restore_new},
+    restore::{Restore, first_checkpoint, restore, restore_new},
     state_record::StateRecord,
     writer::{Author, Draft, Step, Writer},
 };
 pub use self::{
     entry::{is_commit, is_completion, is_quorum_state},
-    keys::is_state_key,
+    keys::{claim_of_state, is_state_key},
     merge::after_state_merge,
     state_summary::StateSummary,
-};
-#[cfg(feature = "runtime")]
-pub(crate) use self::{
-    operator::{Decision, accept},
-    restore::first_checkpoint,
 };

@@ -85,7 +85,6 @@ impl Decision<'_> {
 
 /// Returns the entry with which an operator accepts the checkpoint `current`, although the newer entry `announced` was lost.
 /// It has the rank of `current`.
-#[cfg(feature = "runtime")]
 pub(crate) fn accept(current: &Entry, author: BootId, announced: u64) -> Option<Record> {
     let History { life, position, .. } = current.history;
     let sequence = position.sequence.max(announced).saturating_add(1);

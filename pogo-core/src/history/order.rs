@@ -120,7 +120,6 @@ impl History {
         StateSequence::new(self.position.sequence)
     }
 
-    #[cfg(feature = "runtime")]
     pub(crate) const fn checkpoints(&self) -> u64 {
         self.position.checkpoints
     }

@@ -367,7 +367,6 @@ impl Replica {
     }
 
     /// Returns the sequence number of the newest checkpoint that the backend is known to have lost.
-    #[cfg(feature = "runtime")]
     pub(crate) fn lost_sequence(&self, life: Life) -> Option<StateSequence> {
         Some(self.lost(life)?.history.sequence())
     }

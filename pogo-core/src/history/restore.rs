@@ -60,7 +60,6 @@ pub(crate) fn restore_new(saved: &Record, stored: Option<&Record>, life: Life) -
 }
 
 /// Returns the record that begins a history with this checkpoint, for an entity that had none because it was a row.
-#[cfg(feature = "runtime")]
 pub(crate) fn first_checkpoint(
     kind: crate::id::Kind,
     life: Life,

@@ -37,7 +37,6 @@ struct Borrowed<'a> {
 
 impl StateRecord {
     /// Encodes the record without trailers.
-    #[cfg(any(test, feature = "runtime"))]
     pub(crate) fn pack(&self) -> Result<Bytes, RecordError> {
         if self.is_checkpoint { self.pack_with_trailer(&()) } else { self.encode(&self) }
     }

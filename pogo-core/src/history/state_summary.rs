@@ -92,7 +92,7 @@ impl StateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{history::StateRecord, record::Stage, store::encode};
+    use crate::{history::StateRecord, record::Stage, stored::encode};
 
     fn record(state: &[u8], absorb_by: Option<BootId>) -> Record {
         let kind = Kind::new("k").unwrap();

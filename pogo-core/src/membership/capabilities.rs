@@ -90,12 +90,15 @@ pub struct Capabilities {
     /// The value that [`detection`](Self::detection) would have without [`failover`](Self::failover), if that has shortened it.
     pub detection_without_failover: Option<Duration>,
     /// The quorum size that selects the one side of a partition that has the claims. Only `memory://` has such a side.
-    pub(crate) primary_side: Option<NonZeroU32>,
+    #[doc(hidden)]
+    pub primary_side: Option<NonZeroU32>,
     /// The quorum size of a read that needs every member that the reader has not declared failed. Only `memory://` has one,
     /// because its other reads involve no peer.
-    pub(crate) every_member: Option<NonZeroU32>,
+    #[doc(hidden)]
+    pub every_member: Option<NonZeroU32>,
     /// Whether a new cluster gets its epoch from an operator, so that a store without one may have been wiped.
-    pub(crate) is_founded_by_operator: bool,
+    #[doc(hidden)]
+    pub is_founded_by_operator: bool,
 }
 
 impl Capabilities {
@@ -130,7 +133,8 @@ impl Capabilities {
     }
 
     /// Returns the detection time of the members that have the same settings, except for `failover`.
-    pub(crate) fn preset_detection(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn preset_detection(&self) -> Duration {
         self.detection_without_failover.unwrap_or(self.detection)
     }
 }

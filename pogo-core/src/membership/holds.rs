@@ -65,7 +65,7 @@ pub trait Holds: Debug + Send + Sync + 'static {
 #[derive(Debug, Clone, Default)]
 pub struct HoldStatus {
     /// The age of the hold at each renewal.
-    pub ages: crate::runtime::Histogram,
+    pub ages: crate::histogram::Histogram,
     /// The reason why a failover of this member would wait for its lease, if any.
     pub obstacle: Option<&'static str>,
 }

@@ -14,7 +14,6 @@ use crate::record::{Key, Record, Stamp};
 
 /// A request from a member to its backend session.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum MembershipRequest {
     /// [`Presence::set_status`](super::Presence::set_status).
     SetStatus(MemberStatus),
@@ -81,13 +80,14 @@ pub enum Answer {
 
 impl Answer {
     /// Returns the result of a request for rows.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn into_rows(self) -> Result<RowResponse, MembershipError> {
+    #[doc(hidden)]
+    pub fn into_rows(self) -> Result<RowResponse, MembershipError> {
         if let Self::Rows(response) = self { Ok(response) } else { Err(self.into_error()) }
     }
 
     /// Returns the error for a response that is not the expected variant.
-    pub(crate) fn into_error(self) -> MembershipError {
+    #[doc(hidden)]
+    pub fn into_error(self) -> MembershipError {
         if let Self::Failed(error) = self { error } else { UNEXPECTED_RESPONSE }
     }
 }

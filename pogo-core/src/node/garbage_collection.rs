@@ -33,7 +33,6 @@ const BATCH: usize = 1_000;
 /// before collection begins or resumes. A shorter retention replaces it.
 const WARM_UP: Duration = Duration::from_mins(10);
 /// How long an expired record must remain before collection counts as blocked. Live peers sync sooner.
-#[cfg(feature = "runtime")]
 const BLOCKED_AFTER: Duration = Duration::from_secs(60);
 
 /// The progress of garbage collection.
@@ -377,7 +376,6 @@ impl Node {
     }
 }
 
-#[cfg(feature = "runtime")]
 impl super::Inspect<'_> {
     /// Returns a notice for operators if this member cannot remove expired records.
     pub fn collection_notice(&self) -> Option<String> {

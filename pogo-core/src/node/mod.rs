@@ -35,7 +35,7 @@ mod updates;
 mod wire;
 
 // What builds on it.
-pub(crate) mod features;
+pub mod features;
 mod takeover;
 
 use std::{
@@ -43,35 +43,32 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::register::after_spec_merge;
+pub(crate) use self::wire::fuzz as record_fuzz;
 pub use self::{
-    child::AlarmChange,
+    child::{
+        AlarmChange,
+        state::{ALARM_OVERDUE, STATE_WAS_LOST},
+    },
     cluster::{AllowList, AllowListError},
     config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
     features::signals::Signal,
-    input::{Contact, ExitReason, Input, RunEnd, StateUsage},
+    input::{Contact, ExitReason, Input, Reading, RunEnd, StateUsage},
     inspect::{
         ChildInfo, Ending, Exclusion, Explanation, FailedChild, KindCounts, LastFailure, LeavePlan,
         Listing, MemberView, PendingReason, Status, StuckWrites, View,
     },
     interface::{config, event, input, inspect, output, request},
     output::{Output, StartChild},
+    register::after_spec_merge,
     request::{
         DrainReport, Drained, Reply, Request, RequestError, StartChildError, StartMode, Started,
         Terminated,
     },
     requests::Inspect,
-    takeover::{is_long_enough_a_lease, lease_margin},
+    takeover::{grace, is_long_enough_a_lease, lease_margin},
     updates::CrashSuspects,
-};
-#[cfg(feature = "runtime")]
-pub(crate) use self::{
-    child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
-    input::Reading,
-    takeover::grace,
-    wire::{alarm_key, fuzz as record_fuzz},
 };
 use self::{
     child::{Effect, Evidence, Generators, run, state, stop},
@@ -92,10 +89,11 @@ pub use self::{
     config::EntityMode,
     features::saved_child::{RestorePlan, SavedChild, Stored, state_json},
     requests::ListRequest,
-    wire::{Declaration, ListId, is_forgotten, is_spec_key, lacks_pause_of},
+    wire::{Declaration, ListId, alarm_key, is_forgotten, is_spec_key, lacks_pause_of},
 };
 pub use crate::history::{
-    StateSummary, after_state_merge, is_commit, is_completion, is_quorum_state, is_state_key,
+    StateSummary, after_state_merge, claim_of_state, is_commit, is_completion, is_quorum_state,
+    is_state_key,
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};

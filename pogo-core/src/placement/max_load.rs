@@ -21,7 +21,9 @@ pub struct MaxLoad(u32);
 pub struct MaxLoadError;
 
 impl MaxLoadError {
-    pub(crate) const REASON: &'static str = "must be a number from 1 to 100, such as 1.25";
+    /// What a valid bound looks like.
+    #[doc(hidden)]
+    pub const REASON: &'static str = "must be a number from 1 to 100, such as 1.25";
 }
 
 impl MaxLoad {

@@ -5,7 +5,7 @@
 //! ```
 //! # mod pogo { pub use pogo_entity as entity; }
 //! # use pogo_core::id::ChildId;
-//! # type Supervisor = pogo_core::runtime::Supervisor<()>;
+//! # type Supervisor = pogo_runtime::Supervisor<()>;
 //! use pogo::entity::pending::{self, ItemError, ItemKind};
 //!
 //! async fn drop_mails(member: &Supervisor, shop: &ChildId) -> Result<(), ItemError> {
@@ -23,11 +23,8 @@ mod item;
 
 use std::time::Duration;
 
-use pogo_core::{
-    id::ChildId,
-    invisible::Escaped,
-    runtime::{CallError, ChildStateError, Supervisor, internal},
-};
+use pogo_core::{id::ChildId, invisible::Escaped};
+use pogo_runtime::{CallError, ChildStateError, Supervisor, internal};
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 

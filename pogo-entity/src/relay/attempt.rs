@@ -6,12 +6,10 @@ use futures_util::{
     FutureExt,
     future::{AbortRegistration, Abortable, Aborted},
 };
-use pogo_core::{
-    invisible::Escaped,
-    runtime::{
-        CallError,
-        internal::{self, sharding},
-    },
+use pogo_core::invisible::Escaped;
+use pogo_runtime::{
+    CallError,
+    internal::{self, sharding},
 };
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};

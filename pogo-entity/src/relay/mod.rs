@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::future::AbortHandle;
-use pogo_core::runtime::{
+use pogo_runtime::{
     BusyGuard,
     internal::{
         entity_metrics::HandlerIndex,

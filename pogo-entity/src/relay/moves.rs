@@ -2,10 +2,8 @@
 
 use std::{future::pending, time::Duration};
 
-use pogo_core::{
-    node::StopDelay,
-    runtime::{BusyGuard, internal::sharding::placed_child},
-};
+use pogo_core::node::StopDelay;
+use pogo_runtime::{BusyGuard, internal::sharding::placed_child};
 use tokio::time::sleep;
 
 use crate::kind::EntityChild;

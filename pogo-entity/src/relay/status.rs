@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    runtime::internal::sharding::{self, OutboxRetry, OutboxStatus},
-    time::WallTime,
-};
+use pogo_core::time::WallTime;
+use pogo_runtime::internal::sharding::{self, OutboxRetry, OutboxStatus};
 
 use super::{Progress, Relay, Step, active_routes};
 use crate::{

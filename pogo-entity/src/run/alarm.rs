@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::{
+use pogo_runtime::{
     Exit,
     internal::entity_metrics::{HandlerIndex, TurnOutcome},
 };

@@ -5,7 +5,7 @@
 
 use std::{mem, time::Duration};
 
-use pogo_core::runtime::internal::{
+use pogo_runtime::internal::{
     entity_metrics::{LARGE_STATE_BYTES, LARGE_STATE_REASON},
     sharding::is_hosted,
 };

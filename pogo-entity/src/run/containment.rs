@@ -3,7 +3,7 @@
 use std::{future::pending, panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 
 use crate::{Cause, error::Failure, handlers::report_panic, kind::EntityChild};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use pogo_core::runtime::ReplyTo;
+use pogo_runtime::ReplyTo;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::{

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeSet, pin::pin};
 
-use pogo_core::{
-    mutant::is_mutated,
-    runtime::{
-        ChildError, Exit, ReplyTo,
-        internal::{self, entity_metrics::TurnOutcome, is_live, sharding::is_hosted},
-    },
+use pogo_core::mutant::is_mutated;
+use pogo_runtime::{
+    ChildError, Exit, ReplyTo,
+    internal::{self, entity_metrics::TurnOutcome, is_live, sharding::is_hosted},
 };
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;

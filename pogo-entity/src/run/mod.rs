@@ -17,11 +17,11 @@ use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{
-        ChildError, Exit, ReplyTo, StateError,
-        internal::{self, sharding},
-    },
     spec::{ChildSpec, Handover, Restart},
+};
+use pogo_runtime::{
+    ChildError, Exit, ReplyTo, StateError,
+    internal::{self, sharding},
 };
 use xxhash_rust::xxh3::Xxh3Default;
 

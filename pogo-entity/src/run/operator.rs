@@ -1,6 +1,6 @@
 //! An operator's request to drop, cancel or retry an item. It runs no handler.
 
-use pogo_core::runtime::ReplyTo;
+use pogo_runtime::ReplyTo;
 
 use super::Runner;
 use crate::{

@@ -2,10 +2,8 @@
 
 use std::{iter, pin::pin, time::Duration};
 
-use pogo_core::{
-    mutant::is_mutated,
-    runtime::{ChildError, Exit, ReplyTo},
-};
+use pogo_core::mutant::is_mutated;
+use pogo_runtime::{ChildError, Exit, ReplyTo};
 
 use super::{
     Runner,

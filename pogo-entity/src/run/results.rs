@@ -1,6 +1,6 @@
 //! The turns for the results of an entity's own messages and effects.
 
-use pogo_core::runtime::{
+use pogo_runtime::{
     ChildError, Exit,
     internal::{self, entity_metrics::TurnOutcome},
 };

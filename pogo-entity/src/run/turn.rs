@@ -2,7 +2,8 @@
 
 use std::{mem, pin::pin, sync::Arc, time::Duration};
 
-use pogo_core::{json::fields::UnknownFields, runtime::ChildError};
+use pogo_core::json::fields::UnknownFields;
+use pogo_runtime::ChildError;
 use serde_json::value::RawValue;
 
 use super::{Runner, containment::contain};

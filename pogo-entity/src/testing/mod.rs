@@ -52,10 +52,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use pogo_core::{
-    id::ChildId,
-    runtime::{ChildError, ChildKinds, ChildRunner, Exit, Supervisor},
-};
+use pogo_core::id::ChildId;
+use pogo_runtime::{ChildError, ChildKinds, ChildRunner, Exit, Supervisor};
 use serde_json::value::RawValue;
 use tokio::runtime::{Builder, Handle};
 

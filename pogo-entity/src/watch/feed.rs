@@ -8,10 +8,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::ChildId,
-    runtime::{CallError, Stopped, Supervisor, internal},
-};
+use pogo_core::id::ChildId;
+use pogo_runtime::{CallError, Stopped, Supervisor, internal};
 use serde_json::value::to_raw_value;
 use tokio::{sync::Notify, task::AbortHandle};
 use xxhash_rust::xxh3::xxh3_128;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::{ReplyTo, internal};
+use pogo_runtime::{ReplyTo, internal};
 use serde::{Deserialize, Serialize};
 
 use crate::{Response, protocol::channel::UniqueId};

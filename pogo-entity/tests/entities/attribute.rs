@@ -3,14 +3,12 @@
 use std::{io, time::Duration};
 
 use futures_util::future::join_all;
-use pogo_core::{
-    runtime::{ChildKinds, MemoryOnly, Supervisor},
-    spec::ChildSpec,
-};
+use pogo_core::spec::ChildSpec;
 use pogo_entity::{
     Cause, Consistency, Context, Delivery, EffectId, Entity, EntityError, EntityKind, Handlers,
     Reply,
 };
+use pogo_runtime::{ChildKinds, MemoryOnly, Supervisor};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 

@@ -11,9 +11,9 @@ use std::{
 use pogo_core::{
     id::{ChildId, IdError},
     node::ChildInfo,
-    runtime::{ChildKinds, Supervisor, internal},
 };
 use pogo_entity::{Context, Delivery, EffectId, Entity, EntityError, EntityRef, Handlers, Reply};
+use pogo_runtime::{ChildKinds, Supervisor, internal};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Plan},

@@ -8,13 +8,11 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    runtime::{ChildKinds, Exit},
-    spec::{ChildSpec, Exclusivity, limits::CALLS_WAITING},
-};
+use pogo_core::spec::{ChildSpec, Exclusivity, limits::CALLS_WAITING};
 use pogo_entity::{
     Call, Cause, Consistency, Context, Entity, EntityError, EntityRef, Handlers, Reply,
 };
+use pogo_runtime::{ChildKinds, Exit};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},

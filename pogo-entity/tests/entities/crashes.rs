@@ -7,10 +7,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::{runtime::ChildKinds, spec::limits::CALLS_WAITING};
+use pogo_core::spec::limits::CALLS_WAITING;
 use pogo_entity::{
     Cause, Context, Delivery, DeliveryError, Entity, EntityError, EntityRef, Handlers, Reply,
 };
+use pogo_runtime::ChildKinds;
 use pogo_sim::{
     kit::{SimCluster, crash_member},
     plan::{BackendKind, Op, StoreOp},

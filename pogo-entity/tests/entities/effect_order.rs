@@ -9,11 +9,9 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    runtime::{ChildContext, ChildKinds},
-    spec::ChildSpec,
-};
+use pogo_core::spec::ChildSpec;
 use pogo_entity::{Context, EffectContext, EffectId, EntityKind, pending};
+use pogo_runtime::{ChildContext, ChildKinds};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, value::RawValue};

@@ -1,7 +1,8 @@
 //! What a deletion leaves in the checkpoint.
 
-use pogo_core::{node::Status, runtime::internal};
+use pogo_core::node::Status;
 use pogo_entity::Entity;
+use pogo_runtime::internal;
 use serde_json::{Value, json};
 
 use crate::{

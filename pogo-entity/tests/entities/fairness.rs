@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pogo_core::runtime::{ChildKinds, Exit};
 use pogo_entity::{Context, Delivery, EffectId, Entity, EntityRef, Handlers, Reply};
+use pogo_runtime::{ChildKinds, Exit};
 use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 

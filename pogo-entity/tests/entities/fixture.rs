@@ -11,10 +11,10 @@ use std::{
 use pogo_core::{
     id::ChildId,
     node::ChildInfo,
-    runtime::{ChildKinds, Exit, Supervisor},
     spec::{ChildSpec, Exclusivity},
 };
 use pogo_entity::{Context, Entity, EntityError, EntityRef, Handlers, Json, Reply};
+use pogo_runtime::{ChildKinds, Exit, Supervisor};
 use pogo_sim::{
     kit::{Beside, SimCluster},
     plan::{BackendKind, Op, StoreOp},

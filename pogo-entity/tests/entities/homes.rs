@@ -5,10 +5,10 @@ use std::cell::Cell;
 use pogo_core::{
     id::{ChildId, IdError},
     node::{ChildInfo, Status},
-    runtime::{
-        ChildKinds, Supervisor,
-        internal::{self, sharding},
-    },
+};
+use pogo_runtime::{
+    ChildKinds, Supervisor,
+    internal::{self, sharding},
 };
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 

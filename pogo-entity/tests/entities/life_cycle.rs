@@ -2,11 +2,9 @@
 
 use std::{assert_matches, sync::Arc};
 
-use pogo_core::{
-    runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError, internal},
-    spec::{Args, ChildSpec},
-};
+use pogo_core::spec::{Args, ChildSpec};
 use pogo_entity::{Entity, EntityError, EntityKind};
+use pogo_runtime::{Child, ChildContext, MemoryOnly, Supervisor, WaitError, internal};
 use serde_json::{Value, json};
 
 use crate::{

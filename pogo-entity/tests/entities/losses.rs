@@ -1,6 +1,6 @@
 //! A store loses the checkpoint of an entity, and no member can write it back (R9).
 
-use pogo_core::runtime::{ClusterSnapshot, RestoreOptions, StateChoice};
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, StateChoice};
 use pogo_sim::plan::StoreOp;
 
 use crate::fixture::{Cluster, MINUTE, SECOND, Then, id, not_applied};

@@ -6,11 +6,9 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use pogo_core::{
-    node::Status,
-    runtime::{MemoryOnly, Supervisor, internal},
-};
+use pogo_core::node::Status;
 use pogo_entity::{Cause, DeliveryError, Entity};
+use pogo_runtime::{MemoryOnly, Supervisor, internal};
 use pogo_sim::plan::{Op, StoreOp};
 use pogo_test_support::by_tier;
 use serde_json::{Value, json};

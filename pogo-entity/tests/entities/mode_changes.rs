@@ -8,11 +8,9 @@ use std::{
     },
 };
 
-use pogo_core::{
-    runtime::{ChildKinds, ModeChange, RestoreOptions},
-    spec::{Args, ChildSpec, Exclusivity},
-};
+use pogo_core::spec::{Args, ChildSpec, Exclusivity};
 use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_runtime::{ChildKinds, ModeChange, RestoreOptions};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Cause, Context, Entity, EntityError, Handlers, Reply};
+use pogo_runtime::ChildKinds;
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},

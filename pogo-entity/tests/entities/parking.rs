@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Cause, Context, Delivery};
+use pogo_runtime::ChildKinds;
 use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

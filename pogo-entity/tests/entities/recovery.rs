@@ -2,9 +2,7 @@
 
 use std::{assert_matches, num::NonZeroU32};
 
-use pogo_core::runtime::{
-    ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotError, StateChoice,
-};
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotError, StateChoice};
 use pogo_sim::plan::{BackendKind, Op, Options, Plan};
 use tokio::sync::mpsc;
 

@@ -3,11 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join;
-use pogo_core::{
-    memory::{HubConfig, MemoryBackend},
-    runtime::{Exit, MemoryOnly, Supervisor},
-};
 use pogo_entity::{Cause, Context, Entity, Handlers, Reply};
+use pogo_membership_memory::{HubConfig, MemoryBackend};
+use pogo_runtime::{Exit, MemoryOnly, Supervisor};
 use pogo_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 

@@ -2,11 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use pogo_core::{
-    node::Status,
-    runtime::{ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, Supervisor},
-    spec::Exclusivity,
-};
+use pogo_core::{node::Status, spec::Exclusivity};
+use pogo_runtime::{ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, Supervisor};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde_json::{Value, json};
 

@@ -5,11 +5,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use pogo_core::{
-    runtime::{MemoryOnly, Supervisor},
-    spec::ChildSpec,
-};
+use pogo_core::spec::ChildSpec;
 use pogo_entity::{Context, Entity, Handlers, Json, Reply};
+use pogo_runtime::{MemoryOnly, Supervisor};
 use serde::{Deserialize, Serialize};
 
 use crate::fixture::MINUTE;

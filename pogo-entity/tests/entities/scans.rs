@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use pogo_core::{
-    node::Status,
-    runtime::{MemoryOnly, Supervisor},
-};
+use pogo_core::node::Status;
 use pogo_entity::{Entity, Scan, ScanError};
+use pogo_runtime::{MemoryOnly, Supervisor};
 use pogo_sim::plan::{BackendKind, StoreOp};
 
 use crate::{

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use pogo_core::{
     id::ChildId,
-    runtime::{ChildKinds, ClusterSnapshot, RestoreOptions, RestoreReport, internal},
     spec::{ChildSpec, Exclusivity},
 };
 use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_runtime::{ChildKinds, ClusterSnapshot, RestoreOptions, RestoreReport, internal};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

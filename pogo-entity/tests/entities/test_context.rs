@@ -147,7 +147,7 @@ impl Card {
         cx.delete();
     }
 
-    fn alarm(&mut self) -> pogo_core::runtime::Exit {
+    fn alarm(&mut self) -> pogo_runtime::Exit {
         self.failures = 0;
         Err("not now".into())
     }

@@ -5,8 +5,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use pogo_core::runtime::internal;
 use pogo_entity::{Cause, EntityError};
+use pogo_runtime::internal;
 use pogo_sim::plan::{BackendKind, Op};
 use serde_json::{Value, json};
 

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::runtime::{ChildKinds, Exit, MemoryOnly, Supervisor};
 use pogo_entity::{
     Cause, Context, Delivery, DeliveryError, Entity, EntityError, EntityRef, Handlers, Reply,
 };
+use pogo_runtime::{ChildKinds, Exit, MemoryOnly, Supervisor};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 

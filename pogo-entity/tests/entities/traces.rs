@@ -13,8 +13,8 @@ use opentelemetry_sdk::{
     error::OTelSdkResult,
     trace::{SdkTracerProvider, SpanData, SpanExporter},
 };
-use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_runtime::ChildKinds;
 use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 use tracing::{

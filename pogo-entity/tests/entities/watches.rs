@@ -9,8 +9,9 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{node::Status, runtime::ChildKinds};
+use pogo_core::node::Status;
 use pogo_entity::{Cause, Context, EntityError, Never, Watch};
+use pogo_runtime::ChildKinds;
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},

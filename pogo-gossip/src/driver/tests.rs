@@ -9,10 +9,10 @@ use std::{
 };
 
 use futures_util::StreamExt;
+use pogo_backend::SystemClock;
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{Event, Join, MemberMetadata, MembershipError, NameChoice, Session},
-    runtime::SystemClock,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, time::timeout};

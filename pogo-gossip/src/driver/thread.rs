@@ -12,13 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use pogo_backend::{SystemClock, random};
 use pogo_core::{
-    backend::random,
     id::{BootId, MemberId, Scope},
     membership::{Event, MemberMetadata, MembershipError, NameChoice},
     node::{Answer, MembershipRequest},
     record::Key,
-    runtime::SystemClock,
     time::{Clock, Timestamp},
 };
 use tokio::{

@@ -88,7 +88,8 @@ mod tests {
     use std::time::Duration;
 
     use futures_util::FutureExt;
-    use pogo_core::{runtime::SystemClock, time::Clock};
+    use pogo_backend::SystemClock;
+    use pogo_core::time::Clock;
     use tokio::time::timeout;
 
     use super::*;

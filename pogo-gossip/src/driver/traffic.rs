@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use pogo_core::{codec::Refusal, runtime::Histogram};
+use pogo_core::{codec::Refusal, histogram::Histogram};
 
 /// Network statistics since the transport started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

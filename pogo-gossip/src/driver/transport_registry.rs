@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use pogo_core::{membership::MembershipError, store::lock};
+use pogo_backend::store::lock;
+use pogo_core::membership::MembershipError;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use super::{

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use pogo_core::backend::user_state_directory;
+use pogo_backend::user_state_directory;
 use tempfile::NamedTempFile;
 
 use super::token::{Token, TokenError};

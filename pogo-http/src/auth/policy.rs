@@ -6,7 +6,7 @@ use axum::http::{
     HeaderMap, HeaderValue, StatusCode,
     header::{AUTHORIZATION, HOST},
 };
-use pogo_core::backend::Waiver;
+use pogo_backend::Waiver;
 
 use super::{
     Access, is_loopback_host,

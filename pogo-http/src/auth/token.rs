@@ -8,7 +8,7 @@ use std::{
 use data_encoding::BASE32_DNSSEC;
 use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
-use pogo_core::runtime::BackendUrl;
+use pogo_runtime::BackendUrl;
 
 use crate::text::{limits, read, segment, variable};
 
@@ -104,7 +104,7 @@ impl Token {
     /// # Errors
     /// Fails if the system's random number generator is unavailable.
     pub fn generate() -> io::Result<Self> {
-        Ok(Self(BASE32_DNSSEC.encode(&pogo_core::backend::random::<16>()?)))
+        Ok(Self(BASE32_DNSSEC.encode(&pogo_backend::random::<16>()?)))
     }
 
     /// Loads the token from `file` if given, and otherwise from `POGO_HTTP_TOKEN` if set.

@@ -21,8 +21,8 @@ use pogo_core::{
     id::{ChildId, Kind, MemberName},
     membership::{DownReason, Health},
     node::{ChildInfo, Ending, Event, MemberView, Status},
-    runtime::Snapshot,
 };
+use pogo_runtime::Snapshot;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::Instant;
 

@@ -10,10 +10,8 @@ use std::{
 };
 
 use axum::{Json, extract::State};
-use pogo_core::{
-    node::Signal,
-    runtime::{Stopped, Supervisor, internal},
-};
+use pogo_core::node::Signal;
+use pogo_runtime::{Stopped, Supervisor, internal};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, time::timeout};

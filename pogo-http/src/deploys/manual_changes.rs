@@ -9,11 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use pogo_core::{
-    id::ChildId,
-    invisible::Escaped,
-    runtime::{SnapshotError, Supervisor, internal},
-};
+use pogo_core::{id::ChildId, invisible::Escaped};
+use pogo_runtime::{SnapshotError, Supervisor, internal};
 use tokio::time::timeout;
 
 use super::{format::Deploy, retention::SLOTS};

@@ -13,8 +13,8 @@ use axum::{Extension, Json, body::Body, extract::State, http::HeaderMap};
 use pogo_core::{
     id::ChildId,
     record::{Record, Stamp},
-    runtime::{Stopped, Supervisor, internal},
 };
+use pogo_runtime::{Stopped, Supervisor, internal};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::ChildId,
-    runtime::Supervisor,
     spec::{ChildSpec, Restart},
 };
+use pogo_runtime::Supervisor;
 use serde::Serialize;
 
 use super::{all, format::Deploy, heartbeat};

@@ -10,10 +10,8 @@ use std::{
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use pogo_core::{
-    membership::MembershipError,
-    runtime::{SnapshotError, Stopped, Supervisor, internal},
-};
+use pogo_core::membership::MembershipError;
+use pogo_runtime::{SnapshotError, Stopped, Supervisor, internal};
 use tokio::{
     sync::Mutex,
     task::{AbortHandle, spawn_blocking},
@@ -144,7 +142,8 @@ fn unix_millis() -> u64 {
 mod tests {
     use std::sync::Arc;
 
-    use pogo_core::{memory::MemoryBackend, runtime::MemoryOnly};
+    use pogo_membership_memory::MemoryBackend;
+    use pogo_runtime::MemoryOnly;
     use serde_json::json;
 
     use super::*;

@@ -10,11 +10,11 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use pogo_core::runtime::{Supervisor, internal};
 use pogo_entity::{
     Cause, Entity, EntityError,
     untyped::{ARGS_BYTES, PublicHandler, with_key_alias},
 };
+use pogo_runtime::{Supervisor, internal};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

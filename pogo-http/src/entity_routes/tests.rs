@@ -5,8 +5,9 @@ use std::future::pending;
 use axum::{body::to_bytes, http::Request};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use pogo_core::{memory::MemoryBackend, runtime::MemoryOnly};
 use pogo_entity::{Context, Delivery, EffectId, Reply};
+use pogo_membership_memory::MemoryBackend;
+use pogo_runtime::MemoryOnly;
 use serde_json::{Value, json};
 
 use super::*;

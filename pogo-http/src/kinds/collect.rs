@@ -18,15 +18,15 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     membership::Stream,
     node::{MemberView, Status},
-    runtime::{
-        Supervisor,
-        internal::{
-            self,
-            entity_metrics::{KindActivity, WINDOW},
-            sharding,
-        },
-    },
     shard::shard_kind,
+};
+use pogo_runtime::{
+    Supervisor,
+    internal::{
+        self,
+        entity_metrics::{KindActivity, WINDOW},
+        sharding,
+    },
 };
 use serde::de::IgnoredAny;
 use tokio::{

@@ -4,7 +4,7 @@ mod collect;
 mod retire;
 mod summary;
 
-use pogo_core::runtime::ShardedKind;
+use pogo_runtime::ShardedKind;
 use serde::{Deserialize, Serialize};
 
 pub use self::retire::Retirement;

@@ -7,7 +7,8 @@ use axum::{
     extract::{Path, State, rejection::PathRejection},
     http::StatusCode,
 };
-use pogo_core::{id::Kind, runtime::RetireError};
+use pogo_core::id::Kind;
+use pogo_runtime::RetireError;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
 

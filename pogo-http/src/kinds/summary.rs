@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::{
-    id::ChildId,
-    runtime::internal::entity_metrics::{KindActivity, Rates, STEP, STEPS},
-};
+use pogo_core::id::ChildId;
+use pogo_runtime::internal::entity_metrics::{KindActivity, Rates, STEP, STEPS};
 
 use super::{BusyEntity, HandlerSummary, KindSummary, Sample};
 

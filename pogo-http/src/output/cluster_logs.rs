@@ -11,7 +11,8 @@ use std::{
 
 use axum::{body::to_bytes, http::StatusCode, response::Response};
 use futures_util::{StreamExt, stream};
-use pogo_core::{id::MemberName, node::MemberView, runtime::internal};
+use pogo_core::{id::MemberName, node::MemberView};
+use pogo_runtime::internal;
 use tokio::time::{Instant, timeout_at};
 
 use super::{

@@ -15,8 +15,8 @@ use std::{cmp::Reverse, io, sync::Arc, time::Duration};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::{MemberStatus, Stream},
-    runtime::{Supervisor, internal},
 };
+use pogo_runtime::{Supervisor, internal};
 use tokio::{io::AsyncWriteExt, sync::watch, time::timeout};
 
 use crate::{

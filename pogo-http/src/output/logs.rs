@@ -16,8 +16,8 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::ChildInfo,
-    runtime::{ChildWatch, internal::lookup_child},
 };
+use pogo_runtime::{ChildWatch, internal::lookup_child};
 use serde::Deserialize;
 use tokio::{
     sync::{OwnedSemaphorePermit, broadcast},

@@ -22,8 +22,8 @@ use futures_util::{StreamExt, stream};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::Stream,
-    runtime::{Supervisor, internal},
 };
+use pogo_runtime::{Supervisor, internal};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},

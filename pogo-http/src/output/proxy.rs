@@ -120,7 +120,7 @@ async fn exchange(
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::runtime::{MemoryOnly, Supervisor};
+    use pogo_runtime::{MemoryOnly, Supervisor};
     use serde_json::json;
 
     use super::*;

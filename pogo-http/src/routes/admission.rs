@@ -1,6 +1,7 @@
 //! Checks on submitted specs that the supervisor cannot make, because it does not interpret arguments.
 
-use pogo_core::{runtime::Supervisor, spec::ChildSpec};
+use pogo_core::spec::ChildSpec;
+use pogo_runtime::Supervisor;
 
 use super::jobs;
 use crate::{error::ApiError, redaction};

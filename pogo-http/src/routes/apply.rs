@@ -10,9 +10,9 @@ use axum::{
 };
 use pogo_core::{
     id::{ChildId, SetName},
-    runtime::{ApplyError, ApplyOptions},
     spec::ChildSpec,
 };
+use pogo_runtime::{ApplyError, ApplyOptions};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

@@ -8,13 +8,10 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
-use pogo_core::{
-    id::FencingToken,
-    runtime::{
-        CallError,
-        internal::{self, sharding},
-    },
-    spec::limits::CALL_BYTES,
+use pogo_core::{id::FencingToken, spec::limits::CALL_BYTES};
+use pogo_runtime::{
+    CallError,
+    internal::{self, sharding},
 };
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Value, value::RawValue};
@@ -149,10 +146,8 @@ mod tests {
     use axum::{body::to_bytes, extract::ConnectInfo, http::Request};
     use hyper::service::Service;
     use hyper_util::service::TowerToHyperService;
-    use pogo_core::{
-        runtime::{Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor},
-        spec::{ChildSpec, Exclusivity},
-    };
+    use pogo_core::spec::{ChildSpec, Exclusivity};
+    use pogo_runtime::{Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor};
 
     use super::*;
     use crate::{Settings, Token, router};

@@ -15,11 +15,11 @@ use pogo_core::{
     node::{
         ChildInfo, Explanation, Listing, StartChildError, StartMode, Started, Status, Terminated,
     },
-    runtime::{
-        Batch, Stopped,
-        internal::{self, sharding},
-    },
     spec::ChildSpec,
+};
+use pogo_runtime::{
+    Batch, Stopped,
+    internal::{self, sharding},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};

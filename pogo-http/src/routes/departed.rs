@@ -10,8 +10,8 @@ use pogo_core::{
     id::{MemberId, MemberName},
     membership::DownReason,
     node::{Event, MemberView},
-    runtime::EventItem,
 };
+use pogo_runtime::EventItem;
 use serde::Serialize;
 
 use crate::display::rfc3339;

@@ -8,8 +8,8 @@ use axum::{extract::State, response::Response};
 use pogo_core::{
     id::{ChildId, Kind},
     node::{Ending, Event},
-    runtime::Snapshot,
 };
+use pogo_runtime::Snapshot;
 use serde::{Deserialize, Serialize};
 
 use super::{

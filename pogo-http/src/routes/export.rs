@@ -10,11 +10,9 @@ use axum::{
     routing::get,
 };
 use futures_util::{StreamExt, stream};
-use pogo_core::{
-    id::{ChildId, Kind},
-    runtime::internal::{self, sharding},
-};
+use pogo_core::id::{ChildId, Kind};
 use pogo_entity::{Scan, ScanError};
+use pogo_runtime::internal::{self, sharding};
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 

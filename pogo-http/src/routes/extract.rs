@@ -10,8 +10,8 @@ use hyper::{HeaderMap, body::Body as _};
 use pogo_core::{
     capacity::list_for,
     id::{ChildId, MemberName},
-    runtime::internal::lookup_child,
 };
+use pogo_runtime::internal::lookup_child;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 

@@ -9,8 +9,8 @@ use axum::{extract::FromRequestParts, http::request::Parts};
 use pogo_core::{
     id::MemberName,
     node::{ChildInfo, Listing, Status},
-    runtime::percent_decode,
 };
+use pogo_runtime::percent_decode;
 
 use super::paging::Paging;
 use crate::{

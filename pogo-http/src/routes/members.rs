@@ -7,8 +7,8 @@ use pogo_core::{
     id::{BootId, ChildId},
     membership::Health,
     node::{DrainReport, LeavePlan, MemberView, StopDelay},
-    runtime::internal,
 };
+use pogo_runtime::internal;
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -7,7 +7,7 @@ use axum::{
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use pogo_core::runtime::{
+use pogo_runtime::{
     EventItem, MetricKind, MetricsRegistry, Supervisor,
     internal::{self, sharding},
 };

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Json, extract::State};
-use pogo_core::{id::ChildId, runtime::Stopped, spec::ChildSpec};
+use pogo_core::{id::ChildId, spec::ChildSpec};
+use pogo_runtime::Stopped;
 use tokio::task::spawn_blocking;
 
 use super::services::REPLICA_OF;

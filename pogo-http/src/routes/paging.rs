@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Listing},
-    runtime::{Stopped, Supervisor},
 };
+use pogo_runtime::{Stopped, Supervisor};
 
 /// How much larger each read is than the one before, while other filters reject its children.
 const GROWTH: usize = 8;

@@ -15,9 +15,9 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::Stream,
     node::MemberView,
-    runtime::{Supervisor, internal},
     spec::ChildSpec,
 };
+use pogo_runtime::{Supervisor, internal};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -2,12 +2,10 @@
 
 use axum::{Router, extract::State, routing::get};
 use futures_util::FutureExt;
-use pogo_core::{
-    membership::MemberStatus,
-    runtime::{
-        Stopped,
-        internal::{self, TrialStage},
-    },
+use pogo_core::membership::MemberStatus;
+use pogo_runtime::{
+    Stopped,
+    internal::{self, TrialStage},
 };
 
 use crate::{Interface, error::ApiError};

@@ -4,10 +4,10 @@ use axum::http::StatusCode;
 use pogo_core::{
     id::Kind,
     node::{ChildInfo, Listing},
-    runtime::{
-        Supervisor,
-        internal::sharding::{self, RowListing},
-    },
+};
+use pogo_runtime::{
+    Supervisor,
+    internal::sharding::{self, RowListing},
 };
 
 use super::filter::Filter;

@@ -7,8 +7,8 @@ use pogo_core::{
     id::ChildId,
     membership::Health,
     node::{ChildInfo, Listing, Status},
-    runtime::{Stopped, Supervisor},
 };
+use pogo_runtime::{Stopped, Supervisor};
 use serde::Serialize;
 use tokio::time::timeout;
 

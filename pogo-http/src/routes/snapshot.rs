@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
-use pogo_core::runtime::{RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, Stopped};
+use pogo_runtime::{RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, Stopped};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use axum::{Extension, Json, extract::State};
-use pogo_core::{node::Ending, runtime::internal::sharding, spec::ChildSpec};
+use pogo_core::{node::Ending, spec::ChildSpec};
+use pogo_runtime::internal::sharding;
 
 use super::{children::absent, extract::ChildPath};
 use crate::{Interface, auth::Access, error::ApiError};

@@ -6,10 +6,8 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
-use pogo_core::{
-    runtime::{ChildState, ChildStateError, ReplacedState, Stopped},
-    spec::limits::STATE_BYTES,
-};
+use pogo_core::spec::limits::STATE_BYTES;
+use pogo_runtime::{ChildState, ChildStateError, ReplacedState, Stopped};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

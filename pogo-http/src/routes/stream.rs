@@ -17,8 +17,8 @@ use futures_util::stream;
 use pogo_core::{
     id::Kind,
     node::{Ending, Event},
-    runtime::{EventItem, Events, Snapshot, Supervisor, internal},
 };
+use pogo_runtime::{EventItem, Events, Snapshot, Supervisor, internal};
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
     time::{Instant, sleep_until, timeout},

@@ -2,8 +2,8 @@
 
 use std::{io, net::SocketAddr, path::Path, sync::Arc};
 
-use pogo_core::runtime::BackendUrl;
 use pogo_net::tls::TrustedCertificates;
+use pogo_runtime::BackendUrl;
 use rustls::{
     ClientConfig, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},

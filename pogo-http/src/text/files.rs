@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use pogo_core::runtime::BackendUrl;
+use pogo_runtime::BackendUrl;
 
 /// File size limits, in bytes. They are far above normal sizes, but low enough that reading the
 /// wrong file is harmless.

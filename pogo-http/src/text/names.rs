@@ -7,10 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use pogo_core::{
-    invisible::{classify_chars, describe_invisible},
-    runtime::BackendUrl,
-};
+use pogo_core::invisible::{classify_chars, describe_invisible};
+use pogo_runtime::BackendUrl;
 use unicode_normalization::UnicodeNormalization;
 
 use super::printable::{printable, printable_name};

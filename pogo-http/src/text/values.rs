@@ -2,7 +2,7 @@
 
 use std::{env, ffi::OsStr, str::FromStr, time::Duration};
 
-use pogo_core::runtime::BackendUrl;
+use pogo_runtime::BackendUrl;
 
 use crate::split_link;
 

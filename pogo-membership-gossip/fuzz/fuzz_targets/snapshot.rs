@@ -1,6 +1,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pogo_membership_gossip::fuzz;
+use pogo_runtime::fuzz;
 
 fuzz_target!(|bytes: &[u8]| fuzz::snapshot(bytes));

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use pogo_core::backend::random;
+use pogo_backend::random;
 use pogo_net::wire::SecurityContext;
 
 use crate::{

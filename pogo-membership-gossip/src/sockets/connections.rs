@@ -9,7 +9,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use pogo_core::{backend::random, membership::Switchboard};
+use pogo_backend::random;
+use pogo_core::membership::Switchboard;
 use pogo_net::{
     accept::accept_all,
     local_address::THIS,

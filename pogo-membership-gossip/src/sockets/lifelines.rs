@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use pogo_core::store::lock;
+use pogo_backend::store::lock;
 use pogo_net::{
     proof::{
         Obstacle,

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::{Waiver, random};
 use pogo_core::{
-    backend::{Waiver, random},
     codec::{self, Refusal},
     membership::{MembershipError, MissingProof},
 };

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use pogo_backend::Backends;
 use pogo_conformance::free_address;
 use pogo_core::{
-    backend::Backends,
     membership::{DownReason, Event, Membership, MembershipError, OwnedUpdate},
     record::Key as RecordKey,
 };

@@ -17,6 +17,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt};
+use pogo_backend::SystemClock;
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{
@@ -24,7 +25,6 @@ use pogo_core::{
         NameChoice, Put, PutOutcome, Session,
     },
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
-    runtime::SystemClock,
     time::Clock,
 };
 use pogo_membership_gossip::{Form, GossipConfig, GossipMembership, Traffic, key::Key};

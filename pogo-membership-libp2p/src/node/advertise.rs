@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use libp2p::Multiaddr;
-use pogo_core::{runtime::SystemClock, time::Clock};
+use pogo_backend::SystemClock;
+use pogo_core::time::Clock;
 use pogo_gossip::engine::LinkId;
 use tokio::sync::watch;
 

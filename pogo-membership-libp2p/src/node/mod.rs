@@ -205,7 +205,7 @@ impl Network for Node {
     }
 
     fn accepts_loss(config: &Libp2pConfig) -> bool {
-        pogo_core::backend::Waiver::Loss.applies(config.accepts_loss)
+        pogo_backend::Waiver::Loss.applies(config.accepts_loss)
     }
 
     fn seed_names(config: &Libp2pConfig) -> Vec<String> {

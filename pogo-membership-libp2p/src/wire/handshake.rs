@@ -17,14 +17,14 @@ use std::{
 };
 
 use hmac::{Hmac, KeyInit, Mac};
+use pogo_backend::{
+    key::{Key, KeyRing},
+    random,
+    store::lock,
+};
 use pogo_core::{
-    backend::{
-        key::{Key, KeyRing},
-        random,
-    },
     codec::{Refusal, decode, encode},
     id::ClusterName,
-    store::lock,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::Sha256;

@@ -1,13 +1,11 @@
 //! Commits a batch of rows.
 
-use pogo_core::{
-    membership::rows::{
-        CommitOutcome, Expected, RowChange, RowCommit, RowResponse, RowStatus, Tag,
-    },
-    store::{
-        BatchSize,
-        log_store::{ErrorKind, StoreError},
-    },
+use pogo_backend::store::{
+    BatchSize,
+    log_store::{ErrorKind, StoreError},
+};
+use pogo_core::membership::rows::{
+    CommitOutcome, Expected, RowChange, RowCommit, RowResponse, RowStatus, Tag,
 };
 
 use super::{RowLane, Session};

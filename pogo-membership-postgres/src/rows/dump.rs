@@ -4,13 +4,13 @@
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
+use pogo_backend::store::{
+    ConnectionId, decode,
+    log_store::{Intent, StoreError},
+};
 use pogo_core::{
     membership::{DumpCursor, DumpPage, MembershipError, rows::RowResponse},
     record::Key,
-    store::{
-        ConnectionId, decode,
-        log_store::{Intent, StoreError},
-    },
 };
 use tokio::time::timeout;
 

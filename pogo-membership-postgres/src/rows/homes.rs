@@ -2,13 +2,13 @@
 
 use std::num::NonZeroU16;
 
+use pogo_backend::store::log_store::{Intent, StoreError};
 use pogo_core::{
     id::Kind,
     membership::{
         MembershipError,
         rows::{Home, RowResponse},
     },
-    store::log_store::{Intent, StoreError},
 };
 
 use crate::{

@@ -1,9 +1,9 @@
 //! The requests that concern all rows of a kind.
 
+use pogo_backend::store::log_store::StoreError;
 use pogo_core::{
     id::Kind,
     membership::rows::{COUNT_LIMIT, Census, RowResponse},
-    store::log_store::StoreError,
     time::WallTime,
 };
 

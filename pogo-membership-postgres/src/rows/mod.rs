@@ -11,15 +11,13 @@ mod purge;
 mod reads;
 mod witness;
 
-use pogo_core::{
-    membership::{
-        MembershipError,
-        rows::{RESPONSE_BYTES, RowRequest, RowResponse},
-    },
-    store::{
-        BatchSize, ConnectionId, SharedLimit,
-        log_store::{Caller, ErrorKind, Intent, StoreError},
-    },
+use pogo_backend::store::{
+    BatchSize, ConnectionId, SharedLimit,
+    log_store::{Caller, ErrorKind, Intent, StoreError},
+};
+use pogo_core::membership::{
+    MembershipError,
+    rows::{RESPONSE_BYTES, RowRequest, RowResponse},
 };
 use tokio::sync::{Mutex, MutexGuard};
 

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    membership::rows::{EPOCH_LENGTH, RowResponse},
-    store::log_store::StoreError,
-};
+use pogo_backend::store::log_store::StoreError;
+use pogo_core::membership::rows::{EPOCH_LENGTH, RowResponse};
 use tokio::time::sleep;
 
 use crate::{LOG, connection::Connection, values::millis};

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use pogo_backend::store::{BatchSize, log_store::StoreError};
 use pogo_core::{
     id::ChildId,
     membership::rows::{
         Contents, DueQuery, Expected, LoadedRow, PageQuery, RESPONSE_BYTES, RowEpoch, RowHead,
         RowResponse, RowStatus, Tag,
     },
-    store::{BatchSize, log_store::StoreError},
     time::WallTime,
 };
 

@@ -2,10 +2,8 @@
 
 use std::{collections::VecDeque, sync::Mutex};
 
-use pogo_core::{
-    mutant::is_mutated,
-    store::{lock, log_store::StoreError},
-};
+use pogo_backend::store::{lock, log_store::StoreError};
+use pogo_core::mutant::is_mutated;
 
 use crate::{connection::Connection, values::Reply};
 

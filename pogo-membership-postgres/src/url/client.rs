@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::backend::{BackendError, BackendUrl, percent_decode};
+use pogo_backend::{BackendError, BackendUrl, percent_decode};
 use tokio_postgres::Config;
 
 use crate::error::setting;

@@ -1,7 +1,7 @@
 //! Rewrites a URL so that it has libpq's parameter names, and the defaults from libpq's environment variables.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pogo_core::backend::{BackendError, BackendUrl};
+use pogo_backend::{BackendError, BackendUrl};
 
 use super::Parts;
 use crate::{

@@ -5,12 +5,10 @@ mod environment;
 
 use std::{env, ops::RangeInclusive, time::Duration};
 
-use pogo_core::{
-    backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, Reloading, UrlSettings, percent_decode,
-    },
-    id::ClusterName,
+use pogo_backend::{
+    Backend, BackendError, BackendUrl, Backends, Login, Reloading, UrlSettings, percent_decode,
 };
+use pogo_core::id::ClusterName;
 use pogo_net::calls::CallsUrl;
 
 use self::environment::{Completed, Environment};

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::backend::HostPort;
+use pogo_backend::HostPort;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::{CallsConfig, LOG, PORT};

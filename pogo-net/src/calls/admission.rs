@@ -18,10 +18,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use pogo_backend::store::lock;
 use pogo_core::{
     id::BootId,
     membership::{Incoming, Stream},
-    store::lock,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

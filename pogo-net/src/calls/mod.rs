@@ -32,14 +32,14 @@ use std::{
 };
 
 use futures_util::StreamExt;
+use pogo_backend::{
+    HostPort,
+    key::{Key, KeyRing},
+    store::lock,
+};
 use pogo_core::{
-    backend::{
-        HostPort,
-        key::{Key, KeyRing},
-    },
     id::{BootId, ClusterName, Scope},
     membership::{Join, MembershipError, Role, Session},
-    store::lock,
 };
 use tokio::time::{Instant, sleep};
 
@@ -84,7 +84,7 @@ pub const PORT: u16 = 7947;
 /// ```no_run
 /// use std::path::Path;
 ///
-/// use pogo_core::backend::key::Key;
+/// use pogo_backend::key::Key;
 /// use pogo_net::calls::CallsConfig;
 ///
 /// let key = Key::read(Path::new("/etc/pogo/calls.key"))?;

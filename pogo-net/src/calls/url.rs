@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
+use pogo_backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
 
 use super::{CallsConfig, FAILOVER, FAILOVER_NEEDS_EXPULSION, PORT};
 use crate::parameter::{Parameter, skip_handshake_choice};
@@ -113,7 +113,7 @@ fn bind(text: &str) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::backend::key::Key;
+    use pogo_backend::key::Key;
 
     use super::*;
 

@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use pogo_core::backend::Waiver;
+use pogo_backend::Waiver;
 use tokio::net::TcpStream;
 
 use self::owner::{Owners, Protocol};

@@ -8,7 +8,7 @@ use std::{
     sync::Mutex,
 };
 
-use pogo_core::store::lock;
+use pogo_backend::store::lock;
 use socket2::Socket;
 
 // These values are the same on all architectures.

@@ -11,7 +11,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pogo_core::{backend::random, id::BootId};
+use pogo_backend::random;
+use pogo_core::id::BootId;
 
 use crate::sys::{self, DescriptorPin};
 

@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use pogo_core::backend::{Tls, TlsParameters};
+use pogo_backend::{Tls, TlsParameters};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{

@@ -10,11 +10,11 @@ use std::{
 };
 
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
-use pogo_core::{
-    backend::key::{Key, KeyRing},
-    id::ClusterName,
+use pogo_backend::{
+    key::{Key, KeyRing},
     store::lock,
 };
+use pogo_core::id::ClusterName;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Refusal, VERSION};

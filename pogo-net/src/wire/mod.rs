@@ -7,7 +7,7 @@
 //! frame      length                    encrypted message   tag
 //! ```
 //!
-//! A call connection starts with "pogc", and `pogo-core` defines the contents of its frames. One
+//! A call connection starts with "pogc", and `pogo-runtime` defines the contents of its frames. One
 //! that is authenticated by key pairs starts with "pogk", and has neither hello nor response.
 //!
 //! A [`SecurityContext`] holds the cluster name and pre-shared keys. Datagrams are encrypted with

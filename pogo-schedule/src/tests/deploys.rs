@@ -8,9 +8,9 @@ use std::{
 
 use pogo_core::{
     random::Rng,
-    runtime::{Child, ChildContext, ChildKinds, Exit},
     spec::{ChildSpec, Exclusivity, Shutdown},
 };
+use pogo_runtime::{Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use pogo_test_support::{by_depth, by_tier, seeds};
 use tokio::time::timeout;

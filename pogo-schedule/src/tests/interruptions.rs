@@ -8,9 +8,9 @@ use std::{
 
 use pogo_core::{
     id::MemberName,
-    runtime::{Child, ChildContext, ChildKinds, Exit},
     spec::{ChildSpec, Exclusivity},
 };
+use pogo_runtime::{Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},

@@ -13,9 +13,9 @@ use std::{
 use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Ending, Signal, Status},
-    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
     spec::{AppStatus, ChildSpec, Restart, Shutdown},
 };
+use pogo_runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor, internal};
 use pogo_test_support::wait::retry;
 use serde_json::Value;
 use tokio::{

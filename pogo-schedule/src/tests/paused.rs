@@ -6,10 +6,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    runtime::{Child, ChildContext, ChildKinds, Exit},
-    spec::{ChildSpec, Exclusivity, Shutdown},
-};
+use pogo_core::spec::{ChildSpec, Exclusivity, Shutdown};
+use pogo_runtime::{Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},

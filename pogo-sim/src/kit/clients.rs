@@ -11,13 +11,13 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::MemberStatus,
     node::ChildInfo,
-    runtime::{
-        ChildState, ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, StateVersion,
-        Supervisor,
-        internal::{self, sharding},
-    },
 };
 use pogo_entity::pending::{self, ItemKind};
+use pogo_runtime::{
+    ChildState, ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, StateVersion,
+    Supervisor,
+    internal::{self, sharding},
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{

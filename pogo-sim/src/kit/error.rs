@@ -4,10 +4,10 @@ use std::{io, time::Duration};
 
 use pogo_core::{
     id::{ChildId, IdError, MemberName},
-    runtime::{CallError, StartError},
     spec::SpecError,
     time::Timestamp,
 };
+use pogo_runtime::{CallError, StartError};
 
 use crate::invariant::Violation;
 

@@ -6,11 +6,9 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::{BootId, ChildId, IdError},
-    runtime::{ChildKinds, Supervisor, internal},
-};
+use pogo_core::id::{BootId, ChildId, IdError};
 use pogo_entity::{Consistency, Context, Entity, Handlers, Reply, pending};
+use pogo_runtime::{ChildKinds, Supervisor, internal};
 use serde::{Deserialize, Serialize};
 
 use super::clients::{Client, until_exit};

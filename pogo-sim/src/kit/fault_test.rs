@@ -5,9 +5,9 @@ use std::{env, fmt, num::NonZeroU32, rc::Rc, sync::Arc, time::Duration};
 use pogo_core::{
     id::IdError,
     node::Consistency,
-    runtime::{ChildKinds, internal},
     spec::{ChildSpec, Exclusivity},
 };
+use pogo_runtime::{ChildKinds, internal};
 
 use super::{
     FaultReport, KitError, States, Workload,

@@ -1,8 +1,9 @@
-//! Tests your own children in a simulated cluster: real [`Child`](pogo_core::runtime::Child)
+//! Tests your own children in a simulated cluster: real [`Child`](pogo_runtime::Child)
 //! types, real nodes, virtual time, and all of the simulator's invariants.
 //!
 //! ```
-//! use pogo_core::{runtime::{Child, ChildContext, ChildKinds, Exit}, spec::ChildSpec};
+//! use pogo_runtime::{Child, ChildContext, ChildKinds, Exit};
+//! use pogo_core::spec::ChildSpec;
 //! use pogo_sim::kit::SimCluster;
 //!
 //! struct Poller;
@@ -73,10 +74,10 @@ use pogo_core::{
     id::{ChildId, IdError, MemberName},
     membership::MemberMetadata,
     node::StartMode,
-    runtime::{Asker, Callable, ChildKinds, Supervisor, internal::sharding::placed_child},
     spec::{ChildSpec, Restart},
     time::Timestamp,
 };
+use pogo_runtime::{Asker, Callable, ChildKinds, Supervisor, internal::sharding::placed_child};
 use tokio::{
     runtime::{self, Runtime},
     sync::mpsc,

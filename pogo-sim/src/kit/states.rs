@@ -2,15 +2,12 @@
 
 use std::{collections::BTreeMap, error::Error};
 
-use pogo_core::{
-    id::ChildId,
-    node::Listing,
-    runtime::{
-        ChildStateError,
-        internal::{StateScan, sharding::sharded_kinds},
-    },
-};
+use pogo_core::{id::ChildId, node::Listing};
 use pogo_entity::Entity;
+use pogo_runtime::{
+    ChildStateError,
+    internal::{StateScan, sharding::sharded_kinds},
+};
 use serde_json::Value;
 
 use super::{Member, workload::Checkpoint};

@@ -9,10 +9,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    runtime::{ChildContext, ChildKinds, Exit, internal::poll_list},
-    spec::{Args, ChildSpec},
-};
+use pogo_core::spec::{Args, ChildSpec};
+use pogo_runtime::{ChildContext, ChildKinds, Exit, internal::poll_list};
 use pogo_test_support::{by_depth, by_tier, seeds_or};
 use tokio::time::timeout;
 

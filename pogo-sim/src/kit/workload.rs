@@ -8,11 +8,9 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use pogo_core::{
-    runtime::Supervisor,
-    spec::{ChildSpec, Exclusivity},
-};
+use pogo_core::spec::{ChildSpec, Exclusivity};
 use pogo_entity::{Call, Consistency, Entity, EntityError, EntityKind, EntityRef, Json};
+use pogo_runtime::Supervisor;
 use serde::Deserialize;
 
 use super::Contents;

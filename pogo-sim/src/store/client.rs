@@ -5,11 +5,11 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::store::GenerationHistory;
 use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName, RequestId},
     membership::{Event, OwnedUpdate},
     record::Key,
-    store::GenerationHistory,
     time::Timestamp,
 };
 

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use pogo_backend::store::Seal;
 use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName},
     membership::{
         DownReason, MemberInfo, MemberMetadata, MemberStatus, MembershipError, NameChoice,
     },
-    store::Seal,
     time::{Now, Timestamp, WallTime},
 };
 

@@ -47,15 +47,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use pogo_backend::store::FeedRecord;
 use pogo_core::{
     id::{BootId, MemberId, MemberName, RequestId},
     membership::{Capabilities, Durability, Event, Guarantee, MembershipError},
-    memory::RowTable,
     node::Answer,
     record::{Key, Record},
-    store::FeedRecord,
     time::Timestamp,
 };
+use pogo_membership_memory::RowTable;
 
 pub(crate) use self::faults::ELECTION;
 pub use self::holds::{HoldRequest, HoldResponse};

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use pogo_backend::store::row_loss::UnrecordedLoss;
 use pogo_core::{
     id::{BootId, MemberId},
     membership::{
         Answer, MembershipError,
         rows::{Loss, RowChange, RowRequest},
     },
-    memory::RowTable,
-    store::row_loss::UnrecordedLoss,
     time::{Now, Timestamp, WallTime},
 };
+use pogo_membership_memory::RowTable;
 
 use super::{NAME, SessionId, StoreModel, Strength};
 

@@ -2,10 +2,8 @@
 
 use std::sync::OnceLock;
 
-use pogo_core::{
-    id::MemberName,
-    runtime::{Supervisor, internal},
-};
+use pogo_core::id::MemberName;
+use pogo_runtime::{Supervisor, internal};
 use tokio::sync::{mpsc, oneshot};
 
 use super::World;

@@ -12,8 +12,8 @@ use std::{
 use pogo_core::{
     id::MemberName,
     membership::{Incoming, MembershipError, Stream},
-    runtime::{Asker, ChildRunner, ManualDriver, PendingStream, Supervisor},
 };
+use pogo_runtime::{Asker, ChildRunner, ManualDriver, PendingStream, Supervisor};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split},
     runtime::Handle,

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::guardian::{Guardian, Holder, Ping, Write, trusts_counters};
 use pogo_core::{
-    guardian::{Guardian, Holder, Ping, Write, trusts_counters},
     id::{MemberId, RequestId},
     membership::{Event, Health, MemberStatus},
     time::Timestamp,

@@ -11,10 +11,10 @@ use pogo_core::{
     id::{BootId, ChildId, FencingToken, Kind, MemberName, RunId},
     membership::MemberMetadata,
     node::Node,
-    runtime::ChildRunner,
     spec::Labels,
     time::{Clock, Now, Timestamp, WallTime},
 };
+use pogo_runtime::ChildRunner;
 use tokio::time::Instant;
 
 use super::{

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use pogo_core::{
     id::{ChildId, Kind, MemberName},
     node::{Declaration, ListRequest},
-    runtime::{ApplyError, ApplyReport, Supervisor},
 };
+use pogo_runtime::{ApplyError, ApplyReport, Supervisor};
 
 use super::{World, clients::Action, events::Process};
 use crate::{

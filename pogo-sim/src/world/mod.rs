@@ -57,9 +57,9 @@ use pogo_core::{
     membership::MemberMetadata,
     node::{self, Input},
     record::Stamp,
-    runtime::ClusterSnapshot,
     time::{Now, Timestamp},
 };
+use pogo_runtime::ClusterSnapshot;
 
 pub(crate) use self::{
     aborts::{Abort, AbortHook},

@@ -1,9 +1,7 @@
 //! An operator who accepts the loss if a child waits for a checkpoint that no member has (R9).
 
-use pogo_core::{
-    id::{ChildId, MemberName},
-    runtime::{StateChoice, Supervisor},
-};
+use pogo_core::id::{ChildId, MemberName};
+use pogo_runtime::{StateChoice, Supervisor};
 
 use super::{
     World,

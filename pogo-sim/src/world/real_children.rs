@@ -14,12 +14,12 @@ use pogo_core::{
     id::{ChildId, IdError, MemberName},
     membership::MemberMetadata,
     node::{ChildInfo, Config, Input, Output, StartChild, Status},
-    runtime::{
-        ChildKinds, ChildRunner,
-        internal::{self, sharding::use_rows},
-    },
     spec::ChildSpec,
     time::Timestamp,
+};
+use pogo_runtime::{
+    ChildKinds, ChildRunner,
+    internal::{self, sharding::use_rows},
 };
 use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::Status,
-    runtime::{ChildStateError, StateVersion, Supervisor},
 };
+use pogo_runtime::{ChildStateError, StateVersion, Supervisor};
 
 use super::{World, clients::Action, host::RunningProcess};
 use crate::{

@@ -1,9 +1,7 @@
 //! Replaces the state of a child with a real supervisor (R41).
 
-use pogo_core::{
-    id::{ChildId, MemberName},
-    runtime::{Supervisor, internal},
-};
+use pogo_core::id::{ChildId, MemberName};
+use pogo_runtime::{Supervisor, internal};
 
 use super::{World, children::write_state};
 use crate::{observation::Observation, promise::UserEvent};

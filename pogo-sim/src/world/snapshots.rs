@@ -10,8 +10,8 @@ use pogo_core::{
     membership::{Expect, Put, PutOutcome},
     node::{Answer, MembershipRequest, SavedChild, Stored},
     record::{Key, Stamp},
-    runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal};
 
 use super::{World, backend::spec_child};
 use crate::{

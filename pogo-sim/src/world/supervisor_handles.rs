@@ -13,10 +13,10 @@ use std::{
 use pogo_core::{
     id::{ChildId, MemberName, RequestId},
     node::{Answer, Input, Reply, Request, RequestError, StartMode},
-    runtime::{ChildKinds, ChildRunner, HandleEffect, ManualDriver, Supervisor},
     spec::ChildSpec,
     time::Timestamp,
 };
+use pogo_runtime::{ChildKinds, ChildRunner, HandleEffect, ManualDriver, Supervisor};
 use tokio::{
     runtime::{Builder, Runtime},
     sync::oneshot,

@@ -8,7 +8,6 @@ use std::{
 use pogo_core::{
     id::{BootId, ChildId, FencingToken, Kind, MemberName, RequestId, RunId},
     membership::{Event, MemberMetadata, NameChoice},
-    memory::{Crash, Hub, HubConfig, SessionId},
     node::{
         Answer, Config, Contact, ExitReason, Input, Listing, MembershipRequest, Node, Output,
         Request, RunEnd, StartMode, Status,
@@ -17,6 +16,7 @@ use pogo_core::{
     spec::{Args, ChildSpec, Exclusivity},
     time::{Now, Timestamp, WallTime},
 };
+use pogo_membership_memory::{Crash, Hub, HubConfig, SessionId};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The time allowed for the cluster to converge.
@@ -297,6 +297,7 @@ impl Model {
         self.handle(at, Input::ChildReady { child, run: id, endpoint: None })
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other outputs do not change the model")]
     fn handle(&mut self, at: usize, input: Input) -> Checked {
         let now = self.clock();
         let Some(Some(member)) = self.members.get_mut(at) else { return Ok(()) };
@@ -323,12 +324,7 @@ impl Model {
                     }
                 }
                 Output::Rejoin | Output::Stopped => return Err(format!("{output:?}")),
-                Output::ProbeAll(_)
-                | Output::Absorb { .. }
-                | Output::Checkpointed { .. }
-                | Output::Reply(..)
-                | Output::Event(_)
-                | _ => {}
+                _ => {}
             }
         }
         self.check()

@@ -6,11 +6,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::ChildId,
-    runtime::{CallError, Callable, Child, ChildContext, ChildKinds, Exit},
-    spec::ChildSpec,
-};
+use pogo_core::{id::ChildId, spec::ChildSpec};
+use pogo_runtime::{CallError, Callable, Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::kit::SimCluster;
 
 /// The instances that received each request, by request number.

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{
     node::Listing,
     random::Rng,
-    runtime::{
-        ChildContext, ChildKinds,
-        internal::{self, TrialStage},
-    },
     spec::{Args, ChildSpec},
+};
+use pogo_runtime::{
+    ChildContext, ChildKinds,
+    internal::{self, TrialStage},
 };
 use pogo_sim::{kit::SimCluster, trace_event::Fact};
 use pogo_test_support::{by_tier, seeds};

@@ -8,11 +8,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::MemberName,
-    runtime::{Child, ChildContext, ChildError, ChildKinds, Exit},
-    spec::ChildSpec,
-};
+use pogo_core::{id::MemberName, spec::ChildSpec};
+use pogo_runtime::{Child, ChildContext, ChildError, ChildKinds, Exit};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op},

@@ -19,10 +19,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    runtime::{Child, ChildContext, ChildKinds, Exit},
-    spec::{ChildSpec, Shutdown},
-};
+use pogo_core::spec::{ChildSpec, Shutdown};
+use pogo_runtime::{Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{
     kit::{KitError, SimCluster},
     plan::BackendKind,

@@ -10,9 +10,9 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, MemberName},
-    runtime::{Asker, Callable, Child, ChildContext, ChildKinds, Exit},
     spec::ChildSpec,
 };
+use pogo_runtime::{Asker, Callable, Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{
     keyed_random::Draws,
     kit::SimCluster,

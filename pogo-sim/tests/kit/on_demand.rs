@@ -5,9 +5,9 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Listing, Status},
-    runtime::{Callable, Child, ChildContext, ChildKinds, Exit, internal},
     spec::ChildSpec,
 };
+use pogo_runtime::{Callable, Child, ChildContext, ChildKinds, Exit, internal};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 
 const MINUTE: Duration = Duration::from_secs(60);

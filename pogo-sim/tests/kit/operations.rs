@@ -2,10 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use pogo_core::{
-    runtime::{ChildKinds, DrainOutcome, RestoreOptions},
-    spec::ChildSpec,
-};
+use pogo_core::spec::ChildSpec;
+use pogo_runtime::{ChildKinds, DrainOutcome, RestoreOptions};
 use pogo_sim::{kit::SimCluster, runner::Cases};
 
 use super::Counter;

@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use pogo_core::{
     node::{ChildInfo, Listing, Status},
-    runtime::{Batch, Child, ChildContext, ChildKinds, Exit},
     spec::ChildSpec,
     time::Timestamp,
 };
+use pogo_runtime::{Batch, Child, ChildContext, ChildKinds, Exit};
 use pogo_sim::{
     kit::SimCluster,
     plan::{KIND, Op, StoreOp},

@@ -11,11 +11,11 @@ use std::{
 use pogo_core::{
     node::{ChildInfo, Listing},
     random::Rng,
-    runtime::{
-        ApplyError, ApplyOptions, ChildContext, ChildError, ChildKinds, Exit,
-        internal::{self, poll_list},
-    },
     spec::{Args, ChildSpec},
+};
+use pogo_runtime::{
+    ApplyError, ApplyOptions, ChildContext, ChildError, ChildKinds, Exit,
+    internal::{self, poll_list},
 };
 use pogo_sim::{
     kit::SimCluster,

@@ -2,10 +2,8 @@
 
 use std::{future::pending, time::Duration};
 
-use pogo_core::{
-    runtime::{ChildContext, ChildKinds, Exit},
-    spec::{Args, ChildSpec},
-};
+use pogo_core::spec::{Args, ChildSpec};
+use pogo_runtime::{ChildContext, ChildKinds, Exit};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use tokio::time::timeout;
 

@@ -10,11 +10,11 @@ use std::{
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Explanation, Status},
-    runtime::{
-        Child, ChildContext, ChildKinds, Exit,
-        internal::{self, TrialStage},
-    },
     spec::{ChildSpec, Exclusivity},
+};
+use pogo_runtime::{
+    Child, ChildContext, ChildKinds, Exit,
+    internal::{self, TrialStage},
 };
 use pogo_sim::{
     kit::SimCluster,

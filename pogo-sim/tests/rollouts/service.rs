@@ -11,11 +11,11 @@ use pogo_core::{
     id::{BootId, MemberName},
     node::{Listing, Status},
     placement::{Candidate, ChildKey, owner},
-    runtime::{
-        ChildKinds,
-        internal::{self, RolloutProblem, TrialStage},
-    },
     spec::ChildSpec,
+};
+use pogo_runtime::{
+    ChildKinds,
+    internal::{self, RolloutProblem, TrialStage},
 };
 use pogo_sim::{kit::SimCluster, trace_event::Fact};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::runtime::{Child, ChildContext, Exit};
+use pogo_runtime::{Child, ChildContext, Exit};
 use pogo_sim::kit::crash_member;
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use pogo::entity::{Consistency, Context, Entity, EntityError, Handlers, Reply};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use serde::{Deserialize, Serialize};
 
 use super::*;

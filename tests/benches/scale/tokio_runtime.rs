@@ -13,10 +13,8 @@ use pogo::{
     ChildContext, Listing, Status, Supervisor,
     cluster::{Batch, MemberName},
 };
-use pogo_core::{
-    id::{ClusterName, Scope},
-    memory::MemoryBackend,
-};
+use pogo_core::id::{ClusterName, Scope};
+use pogo_membership_memory::MemoryBackend;
 use pogo_tests::cluster::{KIND, spec};
 use tokio::time::{interval, timeout};
 

@@ -13,8 +13,8 @@ use std::{
 use pogo_core::{
     id::{ChildId, FencingToken, MemberName},
     node::StopReason,
-    runtime::ChildContext,
 };
+use pogo_runtime::ChildContext;
 use tokio::sync::mpsc;
 
 /// One run of a child.

@@ -9,7 +9,8 @@ use pogo::{
     error::{BackendError, IdError, MembershipError, StartChildError},
     monitor::Event,
 };
-use pogo_core::{membership::Guarantee, memory::HubConfig};
+use pogo_core::membership::Guarantee;
+use pogo_membership_memory::HubConfig;
 use tokio::time::timeout;
 
 use super::cluster_state;

@@ -8,10 +8,8 @@ use pogo::{
     error::MembershipError,
 };
 use pogo_conformance::free_address;
-use pogo_core::{
-    membership::{Capabilities, Join, MissingSetting, Session},
-    memory::MemoryBackend,
-};
+use pogo_core::membership::{Capabilities, Join, MissingSetting, Session};
+use pogo_membership_memory::MemoryBackend;
 
 /// Which backend a test runs on.
 #[derive(Debug, Clone, Copy)]

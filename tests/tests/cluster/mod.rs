@@ -22,11 +22,9 @@ use pogo::{
     Supervisor,
     cluster::{MemberName, MemberView, Started},
 };
-use pogo_core::{
-    memory::{HubConfig, MemoryBackend},
-    placement::{Candidate, ChildKey, owner},
-    runtime::internal,
-};
+use pogo_core::placement::{Candidate, ChildKey, owner};
+use pogo_membership_memory::{HubConfig, MemoryBackend};
+use pogo_runtime::internal;
 pub(crate) use pogo_test_support::ledger::{Ledger, Order};
 use pogo_test_support::wait::{retry, timed_out};
 use tokio::{runtime, task::spawn_blocking, time::timeout};

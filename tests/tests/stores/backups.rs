@@ -16,7 +16,7 @@ use pogo::{
     snapshot::{RestoreOptions, SnapshotFile},
 };
 use pogo_conformance::free_address;
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use pogo_test_support::by_tier;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -6,8 +6,8 @@ use pogo::{Args, prelude::*, snapshot::ClusterSnapshot};
 use pogo_core::{
     membership::{DumpCursor, Put},
     record::{Key, Record},
-    runtime::internal,
 };
+use pogo_runtime::internal;
 
 use crate::{
     each_store::{Store, on_each_store},

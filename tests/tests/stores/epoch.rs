@@ -1,6 +1,7 @@
 //! Tests a store whose fencing token epoch is unknown (R18).
 
-use pogo_core::{membership::ClaimOutcome, record::Key, store::EpochError};
+use pogo_backend::store::EpochError;
+use pogo_core::{membership::ClaimOutcome, record::Key};
 
 use crate::{
     each_store::{Store, on_each_store, open, short_ttl},

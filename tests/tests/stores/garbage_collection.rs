@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo::{Args, cluster::Batch, prelude::*};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use pogo_test_support::by_tier;
 
 use crate::{

@@ -10,7 +10,7 @@ use std::{env, ops::Range, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use pogo::{ChildId, Supervisor, cluster::Batch, monitor::Health};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use pogo_test_support::by_tier;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo::{ChildId, Supervisor};
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 
 use crate::{
     each_store::{Store, on_each_store},

@@ -2,10 +2,8 @@
 //!
 //! PostgreSQL has stored the stamp apart from the state since its first release, so it needs no test of an older one.
 
-use pogo_core::{
-    membership::{Expect, Put, PutOutcome},
-    store::encode,
-};
+use pogo_backend::store::encode;
+use pogo_core::membership::{Expect, Put, PutOutcome};
 
 use crate::{
     each_store::{Setup, Store, on_each_store},

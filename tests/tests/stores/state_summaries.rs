@@ -4,11 +4,11 @@ use std::{cell::Cell, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use pogo_backend::store::encode;
 use pogo_core::{
     id::BootId,
     membership::{Membership, Put},
     record::Key,
-    store::encode,
 };
 use tokio::time::timeout;
 

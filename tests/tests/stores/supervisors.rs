@@ -9,7 +9,7 @@ use pogo::{
     cluster::MemberName,
     monitor::{Event, EventItem, Events, Health, Snapshot},
 };
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 pub(crate) use pogo_test_support::ledger::Ledger;
 use tokio::time::timeout;
 

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pogo_core::{store::first_epoch, time::WallTime};
+use pogo_backend::store::first_epoch;
+use pogo_core::time::WallTime;
 
 use crate::{
     each_store::{Store, on_each_store},

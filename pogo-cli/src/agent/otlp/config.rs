@@ -8,7 +8,7 @@ use hyper::{
     HeaderMap, Uri,
     header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue, USER_AGENT},
 };
-use pogo_core::runtime::percent_decode;
+use pogo_runtime::percent_decode;
 
 /// The collector's base URL.
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";

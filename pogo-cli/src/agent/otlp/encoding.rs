@@ -118,7 +118,8 @@ fn attribute(key: &str, value: &str) -> Value {
 mod tests {
     use std::time::Duration;
 
-    use pogo_core::runtime::{Histogram, MetricKind, MetricsRegistry};
+    use pogo_core::histogram::Histogram;
+    use pogo_runtime::{MetricKind, MetricsRegistry};
 
     use super::*;
 

@@ -10,8 +10,8 @@ use std::{
 
 use hyper::Request;
 use pogo::Supervisor;
-use pogo_core::runtime::internal;
 use pogo_http::client::{Body, HttpClient};
+use pogo_runtime::internal;
 use tokio::{
     net::TcpStream,
     time::{MissedTickBehavior, interval, timeout},

@@ -135,7 +135,7 @@ impl Written<'_> {
             if dotenv::without_comment(text) != *text {
                 return Some("the text after ` #` is part of the value, not a comment");
             }
-            if literal.contains('\r') || pogo_core::backend::BackendUrl::plain(literal) != literal {
+            if literal.contains('\r') || pogo_backend::BackendUrl::plain(literal) != literal {
                 return Some("curly quotes, backticks and invisible characters stay in the value");
             }
         }

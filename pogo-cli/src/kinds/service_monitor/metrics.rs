@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use pogo::Supervisor;
-use pogo_core::runtime::{
+use pogo_runtime::{
     MetricKind::{self, Counter, Gauge},
     MetricsRegistry, internal,
 };

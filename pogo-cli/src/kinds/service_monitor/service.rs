@@ -6,7 +6,7 @@
 use std::{fmt, time::Duration};
 
 use hyper::{StatusCode, Uri, http::uri::Scheme};
-use pogo_core::runtime::BackendUrl;
+use pogo_runtime::BackendUrl;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::text;

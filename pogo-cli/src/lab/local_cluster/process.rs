@@ -186,7 +186,7 @@ fn spawn(launch: &Launch<'_>) -> io::Result<Child> {
     }
     command.envs(TOKEN.as_ref().map(|token| ("POGO_HTTP_TOKEN", token.expose())));
     // The cluster ends with the command, so it needs no durable backend.
-    command.env(pogo_core::backend::Waiver::Loss.variable(), "yes");
+    command.env(pogo_backend::Waiver::Loss.variable(), "yes");
     // Use a new process group, so that Ctrl-C reaches only this process.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);

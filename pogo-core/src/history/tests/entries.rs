@@ -104,7 +104,6 @@ fn entry_remembers_ancestors_on_several_branches() {
     let first = run(None, 1, &[Step::Checkpoint]);
     let third = run(Some(&run(Some(&first), 2, &[Step::Checkpoint])), 3, &[Step::Checkpoint]);
     assert!(third.history.contains(&first.history));
-    #[cfg(feature = "runtime")]
     assert_eq!(third.history.checkpoints(), 3);
 }
 

@@ -112,7 +112,6 @@ impl MemberFacts<'_> {
 
     /// Returns how many members must have a state that an operator writes. On `memory://`, a claim keeps a strict child on
     /// one side of a partition, and an operator has no claim.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn replacement_quorum(&self, spec: &ChildSpec) -> Option<NonZeroU32> {
         if self.config.exclusivity_of(spec) == Exclusivity::Strict {
             return self.session.capabilities.as_ref()?.primary_side;

@@ -57,15 +57,15 @@ impl AllowList {
     }
 
     /// Returns whether the kind is omitted from the kinds that the member announces when it joins.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn hides_kind(&self) -> bool {
+    #[doc(hidden)]
+    pub fn hides_kind(&self) -> bool {
         self.hides_if_empty && self.values.is_empty()
     }
 
     /// Returns whether `lists` fit the metadata record. It takes 15 bytes per value, and backends
     /// store about 1 MiB.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn fit(lists: &BTreeMap<Kind, Self>) -> bool {
+    #[doc(hidden)]
+    pub fn fit(lists: &BTreeMap<Kind, Self>) -> bool {
         lists.values().map(|list| list.values.len()).sum::<usize>() <= 50_000
     }
 

@@ -43,7 +43,6 @@ impl super::Member {
     }
 
     /// Returns whether the member's own records prove that its release is too old.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn is_unsupported(&self) -> bool {
         match &self.record {
             Some(record) => !record.features.contains(REQUIRED_FEATURE),

@@ -488,7 +488,6 @@ impl Members {
         self.most_seen >= minimum.get() as usize || self.met_minimum >= Some(minimum)
     }
 
-    #[cfg(feature = "runtime")]
     pub(in crate::node) const fn most_seen(&self) -> usize {
         self.most_seen
     }

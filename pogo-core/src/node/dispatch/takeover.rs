@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU32;
 
-#[cfg(feature = "runtime")]
 use crate::{node::Reading, spec::ChildSpec, time::Timestamp};
 use crate::{
     node::{
@@ -97,8 +96,7 @@ impl Node {
 
     /// Returns when a run of `spec` must begin to stop unless `reading` is renewed, and its grace period from then on.
     /// Returns `None` if the run has no deadline. Without `reading`, uses the values that were read last.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn stop_deadline(
+    pub fn stop_deadline(
         &self,
         spec: &ChildSpec,
         reading: Option<Reading>,
@@ -118,7 +116,6 @@ impl Node {
     }
 }
 
-#[cfg(feature = "runtime")]
 impl crate::node::Inspect<'_> {
     /// Returns each quorum size in use, with the time until which this member is known to have that quorum.
     pub fn quorum_deadlines(self) -> impl Iterator<Item = (NonZeroU32, Timestamp)> {
@@ -131,7 +128,7 @@ impl crate::node::Inspect<'_> {
     }
 
     /// Returns the mode of children whose spec names none.
-    pub(crate) const fn default_exclusivity(self) -> Exclusivity {
+    pub const fn default_exclusivity(self) -> Exclusivity {
         self.node().config.exclusivity
     }
 }

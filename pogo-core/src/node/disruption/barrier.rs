@@ -49,7 +49,6 @@ impl Barrier {
     }
 
     /// Returns whether every peer has echoed the latest round that it was asked for.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn is_complete(&self) -> bool {
         self.record.asks.iter().all(|(peer, round)| self.has_echoed(*peer, *round))
     }

@@ -5,7 +5,6 @@ use std::{
     num::NonZeroU32,
 };
 
-#[cfg(feature = "runtime")]
 use crate::{
     history::Entry,
     node::{EntityMode, register::Desired},
@@ -118,7 +117,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether `id` is an entity. If the child is unknown here, its id decides.
-    pub(crate) fn is_entity(self, id: &ChildId) -> bool {
+    pub fn is_entity(self, id: &ChildId) -> bool {
         let spec = self.node().children.get(id).and_then(Child::live_spec);
         self.entity_kinds().iter().any(|kind| match spec {
             Some((spec, _)) => spec.kind == *kind,
@@ -136,30 +135,29 @@ impl Inspect<'_> {
     }
 }
 
-#[cfg(feature = "runtime")]
 impl Inspect<'_> {
     /// Returns whether a call has created the child, which may therefore go idle and wake at any time.
-    pub(crate) fn is_on_demand(self, id: &ChildId) -> bool {
+    pub fn is_on_demand(self, id: &ChildId) -> bool {
         self.node().children.get(id).is_some_and(|child| child.activation().is_on_demand)
     }
 
     /// Returns whether this member has read the settings of the others, if they can affect the mode of an entity.
-    pub(crate) fn knows_entity_modes(self) -> bool {
+    pub fn knows_entity_modes(self) -> bool {
         self.has_store() || self.node().session.is_live()
     }
 
     /// Returns whether this member has formed a cluster alone because its seeds did not respond, and has met no other since.
-    pub(crate) const fn has_never_reached_cluster(self) -> bool {
+    pub const fn has_never_reached_cluster(self) -> bool {
         self.node().session.may_be_apart && self.node().members.most_seen() < 2
     }
 
     /// Returns the mode that the spec of a new entity names.
-    pub(crate) fn mode_of_new(self, entity: EntityMode) -> Option<Exclusivity> {
+    pub fn mode_of_new(self, entity: EntityMode) -> Option<Exclusivity> {
         self.node().config.mode_of(entity, cluster_quorum(self.node()))
     }
 
     /// Returns the quorum that has every acknowledged write of such an entity, if the backend has several replicas.
-    pub(crate) fn quorum_of(self, entity: EntityMode) -> Option<NonZeroU32> {
+    pub fn quorum_of(self, entity: EntityMode) -> Option<NonZeroU32> {
         let backend = self.node().session.capabilities.as_ref().filter(|it| it.quorum_records)?;
         match self.mode_of_new(entity).unwrap_or_else(|| self.node().config.exclusivity) {
             Exclusivity::Quorum { size } => Some(size),
@@ -170,7 +168,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether the record `state` has the state of a child that is not known to have been stopped.
-    pub(crate) fn is_live_state(self, id: &ChildId, state: &Record) -> bool {
+    pub fn is_live_state(self, id: &ChildId, state: &Record) -> bool {
         let child = self.node().children.get(id);
         let life = child.map_or_default(Child::life);
         !child.and_then(Child::desired).is_some_and(Desired::is_pruned)

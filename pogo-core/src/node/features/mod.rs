@@ -15,14 +15,12 @@ mod balancing;
 pub(super) mod entities;
 pub(super) mod holds;
 pub(super) mod idle_state;
-#[cfg(feature = "runtime")]
-pub(crate) mod mode_changes;
+pub mod mode_changes;
 pub(super) mod recovery;
 mod rollbacks;
-pub(crate) mod rollout;
+pub mod rollout;
 pub(super) mod saved_child;
-pub(crate) mod sets;
+pub mod sets;
 pub(super) mod signals;
 pub(super) mod singletons;
-#[cfg(feature = "runtime")]
-pub(crate) mod snapshot;
+pub mod snapshot;

@@ -2,7 +2,7 @@
 //!
 //! The rules are in `design/algorithm/entities.md`.
 //!
-//! `runtime::operations::mode_changes` performs the change.
+//! `pogo_runtime::operations::mode_changes` performs the change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,13 +24,13 @@ use crate::{
 };
 
 /// The number of a signal which says that the mode depends on each entity's name, so that the kind has none.
-pub(crate) const VARIES: u64 = 0;
+pub const VARIES: u64 = 0;
 
 /// Begins the id in a signal about a change of mode. The kind follows it.
 const SIGNAL_PREFIX: &str = "@mode/";
 
 /// Returns the signal with which a member says that it is changing `number` entities of `kind`, or [`VARIES`].
-pub(crate) fn signal(kind: &Kind, number: u64) -> Option<Signal> {
+pub fn signal(kind: &Kind, number: u64) -> Option<Signal> {
     Some(Signal { child: ChildId::new(format!("{SIGNAL_PREFIX}{kind}")).ok()?, number })
 }
 
@@ -48,13 +48,15 @@ pub struct ModeChange {
     pub is_agreed: bool,
     /// Why no entity can change its mode now, if there is a reason.
     pub waits_for: Option<String>,
+    /// Which children of the kind change their mode.
     #[serde(skip)]
-    pub(crate) subject: Subject,
+    #[doc(hidden)]
+    pub subject: Subject,
 }
 
 /// Which children of a kind change their mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// Those that calls have created, and those whose specs name no mode. The members publish their mode.
     #[default]
     Entities,
@@ -72,13 +74,13 @@ impl std::fmt::Display for ModeChange {
 
 impl Inspect<'_> {
     /// Returns whether this member names a quorum or the mode of a kind, or `None` before its first join.
-    pub(crate) fn names_modes(self) -> Option<bool> {
+    pub fn names_modes(self) -> Option<bool> {
         let record = self.node().members.get(self.node().boot)?.record.as_ref()?;
         Some(!record.modes.is_empty() || record.quorum.is_some())
     }
 
     /// Returns the changes of mode that are not complete.
-    pub(crate) fn mode_changes(self) -> Vec<ModeChange> {
+    pub fn mode_changes(self) -> Vec<ModeChange> {
         let mut changes = BTreeMap::new();
         let signals = self.signals();
         let records = self.node().members.iter().filter_map(|it| it.record.as_deref());
@@ -111,14 +113,14 @@ impl Inspect<'_> {
     }
 
     /// Returns the entities of this member that `change` concerns.
-    pub(crate) fn entities_to_change(self, change: &ModeChange) -> Vec<ChildId> {
+    pub fn entities_to_change(self, change: &ModeChange) -> Vec<ChildId> {
         self.node()
             .children
             .ids_where(|_, child| outdated_spec(self.node(), child, change).is_some())
     }
 
     /// Returns the specs of those `ids` that this member can still change. The flag is set if a call has created the child.
-    pub(crate) fn specs_to_change(
+    pub fn specs_to_change(
         self,
         change: &ModeChange,
         ids: &[ChildId],
@@ -137,7 +139,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether an instance on this member can still write in another mode than that of its child.
-    pub(crate) fn runs_in_old_mode(self, id: &ChildId) -> bool {
+    pub fn runs_in_old_mode(self, id: &ChildId) -> bool {
         let Some(child) = self.node().children.get(id) else { return false };
         let local = child.local().filter(|it| it.is_instance());
         local.zip(child.live_spec()).is_some_and(|(it, (spec, _))| {
@@ -146,7 +148,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the number of voters, including failed ones, if each has its own replica.
-    pub(crate) fn replicating_voters(self) -> Option<NonZeroU32> {
+    pub fn replicating_voters(self) -> Option<NonZeroU32> {
         let count = u32::try_from(
             self.node().members.voters().count() + self.node().takeover.voters().failed.len(),
         )

@@ -11,7 +11,7 @@ use crate::{
     mutant::is_mutated,
     node::{Node, child::Child},
     record::{Key, Record},
-    store::{LOSS_KEY, Seal},
+    stored::{LOSS_KEY, SEAL_KEY},
 };
 
 /// What this member knows of the restores and losses of its cluster.
@@ -25,7 +25,7 @@ pub(in crate::node) struct Recovery {
 impl Recovery {
     /// Retains the newest seal and record of losses, and ignores other records.
     pub(in crate::node) fn merge(&mut self, key: &Key, record: Record) {
-        let is_retained = key.as_str() == LOSS_KEY || *key == Seal::key();
+        let is_retained = key.as_str() == LOSS_KEY || key.as_str() == SEAL_KEY;
         if is_retained && self.records.get(key).is_none_or(|known| known.stamp < record.stamp) {
             self.records.insert(key.clone(), record);
         }
@@ -54,10 +54,9 @@ impl Node {
     }
 }
 
-#[cfg(feature = "runtime")]
 impl<'a> crate::node::Inspect<'a> {
     /// Returns the kinds whose forks the store had lost when this member last joined.
-    pub(crate) const fn kinds_with_lost_forks(self) -> &'a BTreeSet<Kind> {
+    pub const fn kinds_with_lost_forks(self) -> &'a BTreeSet<Kind> {
         &self.node().recovery.kinds_with_lost_forks
     }
 }

@@ -3,7 +3,6 @@
 //! A spec keeps the setting, and has the resolved mode beside it. Only `mode_changes` changes the mode of a live child.
 
 use super::entities::cluster_quorum;
-#[cfg(feature = "runtime")]
 use crate::node::Inspect;
 use crate::{
     membership::{Capabilities, Guarantee},
@@ -57,20 +56,19 @@ pub(in crate::node) fn resolve_default(node: &mut Node, backend: &Capabilities) 
     }
 }
 
-#[cfg(feature = "runtime")]
 impl Inspect<'_> {
     /// Returns the mode of new singletons, or `None` if the backend has neither claims nor a quorum.
-    pub(crate) fn singleton_mode(self) -> Option<Exclusivity> {
+    pub fn singleton_mode(self) -> Option<Exclusivity> {
         current_mode(self.node())
     }
 
     /// Returns whether a new spec that names the mode `named` is that of a singleton.
-    pub(crate) fn is_singleton(self, named: Option<Exclusivity>) -> bool {
+    pub fn is_singleton(self, named: Option<Exclusivity>) -> bool {
         self.node().config.is_singleton(named)
     }
 
     /// Returns whether a member that offers `kind` may be of a release in which workers are available by default.
-    pub(crate) fn has_older_runner(self, kind: &str) -> bool {
+    pub fn has_older_runner(self, kind: &str) -> bool {
         self.node().members.iter().any(|member| {
             member.info.metadata.kinds.contains(kind)
                 && (member.record.is_none() || member.has_older_worker_rules())
@@ -78,7 +76,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the specs as this member would store them.
-    pub(crate) fn with_default_mode(self, specs: Vec<ChildSpec>) -> Vec<ChildSpec> {
+    pub fn with_default_mode(self, specs: Vec<ChildSpec>) -> Vec<ChildSpec> {
         specs.into_iter().map(|it| self.node().config.with_default_mode(it)).collect()
     }
 }

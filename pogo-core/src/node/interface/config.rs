@@ -76,13 +76,13 @@ pub struct Config {
     /// The kinds of entities that this member runs (R38).
     pub entities: BTreeMap<Kind, EntityMode>,
     /// The kinds that this member runs in shards. Their ids are reserved even before the shards exist (R45).
-    pub(crate) sharded_kinds: BTreeSet<Kind>,
+    pub sharded_kinds: BTreeSet<Kind>,
     /// Whether `exclusivity` was `Singleton` until the first join resolved it.
     pub(crate) has_resolved_default: bool,
     /// Whether this member remains `Joining` until [`Input::ChecksPassed`](crate::node::Input::ChecksPassed) (R13).
-    pub(crate) awaits_checks: bool,
+    pub awaits_checks: bool,
     /// The version of Pogo that this member publishes. A simulated node has none, so a release changes no seed's run.
-    pub(crate) pogo_version: Option<&'static str>,
+    pub pogo_version: Option<&'static str>,
 }
 
 /// What a kind of entity requires if members cannot reach each other.
@@ -104,7 +104,6 @@ pub enum Consistency {
 
 /// What the code of an entity says about its mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EntityMode {
     /// The value of `Entity::CONSISTENCY`.
     pub consistency: Consistency,
@@ -237,7 +236,7 @@ impl Config {
     }
 
     /// Writes a default of `Singleton` into a new spec, because only a stored mode can change safely (R39).
-    pub(crate) fn with_default_mode(&self, spec: ChildSpec) -> ChildSpec {
+    pub fn with_default_mode(&self, spec: ChildSpec) -> ChildSpec {
         if self.is_singleton(spec.exclusivity) {
             spec.exclusivity(Exclusivity::Singleton)
         } else {
@@ -246,7 +245,7 @@ impl Config {
     }
 
     /// Returns whether a partition can fork the state of these entities.
-    pub(crate) fn may_fork(&self, entity: EntityMode, backend: &Capabilities) -> bool {
+    pub fn may_fork(&self, entity: EntityMode, backend: &Capabilities) -> bool {
         let mode = self.mode_of(entity, backend.quorum).unwrap_or(self.exclusivity);
         backend.compare_and_set == Guarantee::None && mode == Exclusivity::Available
     }

@@ -293,12 +293,12 @@ pub struct Contact {
 }
 
 /// Everything that a driver reads from its session for [`Output::ReadContact`](crate::node::Output::ReadContact).
-#[cfg(feature = "runtime")]
 #[derive(Debug)]
-pub(crate) struct Reading {
-    pub(crate) contact: Contact,
+pub struct Reading {
+    /// The value for [`Input::Contact`].
+    pub contact: Contact,
     /// The value for [`Input::Hold`], if the member has `failover` on a store.
-    pub(crate) hold: Option<Timestamp>,
+    pub hold: Option<Timestamp>,
 }
 
 /// How a run ended.

@@ -80,6 +80,28 @@ pub struct LastFailure {
 }
 
 impl ChildInfo {
+    /// Describes a child of the first generation that has no member, labels or failures.
+    #[doc(hidden)]
+    pub fn new(id: ChildId, kind: Kind, status: Status) -> Self {
+        Self {
+            id,
+            kind,
+            member: None,
+            endpoint: None,
+            status,
+            token: None,
+            restarts: 0,
+            failed_recently: false,
+            last_failure: None,
+            generation: Generation::new(1),
+            outdated: false,
+            labels: Labels::default(),
+            app_status: None,
+            unhealthy: None,
+            waits_for: None,
+        }
+    }
+
     /// Returns whether the child has attributed its latest failure to its customer.
     pub fn has_customer_failure(&self) -> bool {
         self.last_failure.as_ref().is_some_and(|failure| failure.is_customers)

@@ -20,7 +20,6 @@ use crate::{
 
 /// An effect for the driver to execute.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Output {
     /// Send a request to the backend, and respond with [`Input::Answer`](crate::node::Input::Answer).
     Membership(RequestId, MembershipRequest),

@@ -185,7 +185,6 @@ impl Desired {
     }
 
     /// Returns whether the record has replaced the tombstone of a list.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn follows_prune(&self) -> bool {
         let over = self.value().and_then(|value| value.over);
         over.is_some_and(|over| matches!(over.form(), Form::Pruned { .. }))

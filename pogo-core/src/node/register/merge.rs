@@ -56,7 +56,7 @@ pub(in crate::node) fn merge(
 /// wins as it is. No running member may know `older`, so the backend cannot leave this repair to the members.
 ///
 /// Declared lists need no such repair, because their members apply them again (R33).
-pub(crate) fn after_spec_merge(
+pub fn after_spec_merge(
     key: &Key,
     older: &Record,
     newer: &Record,

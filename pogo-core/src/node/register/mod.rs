@@ -16,12 +16,11 @@
 mod desired;
 mod merge;
 #[cfg(test)]
-#[cfg(feature = "runtime")]
 mod tests;
 mod version;
 mod write;
 
-pub(crate) use self::merge::after_spec_merge;
+pub use self::merge::after_spec_merge;
 pub(in crate::node) use self::{
     desired::Desired,
     merge::{Context, merge},

@@ -20,7 +20,7 @@ impl Inspect<'_> {
     }
 
     /// Also returns the number that [`Output::AlarmDue`](crate::node::Output::AlarmDue) has for the alarm.
-    pub(crate) fn numbered_alarm(self, id: &ChildId) -> Option<(u64, WallTime)> {
+    pub fn numbered_alarm(self, id: &ChildId) -> Option<(u64, WallTime)> {
         let alarm = self.node().children.get(id)?.latest_alarm();
         Some((alarm.changed, alarm.at?))
     }

@@ -1,4 +1,4 @@
-//! What `runtime::operations::apply` reads from the node to plan a list (R33).
+//! What `pogo_runtime::operations::apply` reads from the node to plan a list (R33).
 
 use std::collections::BTreeSet;
 
@@ -20,22 +20,18 @@ use crate::{
 
 impl Inspect<'_> {
     /// Returns whether the backend has compare-and-set, or `None` while this member has no session.
-    pub(crate) fn has_central_store(self) -> Option<bool> {
+    pub fn has_central_store(self) -> Option<bool> {
         let session = &self.node().session;
         session.is_live().then(|| session.has_compare_and_set())
     }
 
-    pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {
+    /// Returns the newest known manifest of `set`.
+    pub fn manifest(self, set: &SetName) -> Option<Manifest> {
         self.node().stored().manifest(set).cloned()
     }
 
     /// Compares this member's list for a set with the others (R36). Returns `None` while its view may be incomplete.
-    pub(crate) fn agreement(
-        self,
-        set: &SetName,
-        digest: u64,
-        ours: &Manifest,
-    ) -> Option<Agreement> {
+    pub fn agreement(self, set: &SetName, digest: u64, ours: &Manifest) -> Option<Agreement> {
         let node = self.node();
         node.stored().agreement(node.boot, set, digest, ours).filter(|_| self.is_view_complete())
     }
@@ -47,7 +43,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the live members that declare a fixed list for `set` (R36).
-    pub(crate) fn declarers(self, set: &SetName) -> BTreeSet<MemberName> {
+    pub fn declarers(self, set: &SetName) -> BTreeSet<MemberName> {
         let declaring = self.node().members.iter().filter(|member| {
             member.record.as_ref().is_some_and(|record| record.lists.contains_key(set))
         });
@@ -61,7 +57,7 @@ impl Inspect<'_> {
     }
 
     /// Judges a list that this process has proposed.
-    pub(crate) fn verdict(self, set: &SetName, list: ListId) -> Verdict {
+    pub fn verdict(self, set: &SetName, list: ListId) -> Verdict {
         let node = self.node();
         let Some((me, backend)) = self.me().zip(self.capabilities()) else {
             return Verdict::Refuse;
@@ -72,7 +68,8 @@ impl Inspect<'_> {
         node.stored().verdict(&node.own_lists, set, list, informed_until, uninformed_self)
     }
 
-    pub(crate) fn may_other_caller_store(self, set: &SetName, revision: u64) -> bool {
+    /// Returns whether another member applies the set, and no caller has stored `revision` in full.
+    pub fn may_other_caller_store(self, set: &SetName, revision: u64) -> bool {
         self.node().stored().may_other_caller_store(self.node().boot, set, revision)
     }
 
@@ -82,12 +79,12 @@ impl Inspect<'_> {
     }
 
     /// Returns the manifest records of all sets, sorted by name.
-    pub(crate) fn set_records(self) -> Vec<(SetName, Record)> {
+    pub fn set_records(self) -> Vec<(SetName, Record)> {
         self.node().sets.iter().map(|(set, (_, record))| (set.clone(), record.clone())).collect()
     }
 
     /// Plans each spec, in order.
-    pub(crate) fn plan_list(self, specs: Vec<ChildSpec>, list: &Declaration) -> Vec<Step> {
+    pub fn plan_list(self, specs: Vec<ChildSpec>, list: &Declaration) -> Vec<Step> {
         let node = self.node();
         let mut conflicts = node.balance().group_conflicts(&specs, StartMode::StartOrReplace);
         node.stored().plan_list(specs, list, |spec, is_first| {
@@ -96,11 +93,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the children that a list with the ids `listed` removes, sorted by id.
-    pub(crate) fn plan_removals(
-        self,
-        listed: &BTreeSet<ChildId>,
-        list: &Declaration,
-    ) -> Vec<Removal> {
+    pub fn plan_removals(self, listed: &BTreeSet<ChildId>, list: &Declaration) -> Vec<Removal> {
         let mut removals = self.node().stored().plan_removals(listed, list);
         removals.retain(|it| !self.node().is_shard(&it.id));
         removals

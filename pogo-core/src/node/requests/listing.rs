@@ -50,8 +50,7 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns the kind of a child's local run, even if the child has been terminated.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn kind_of_run(self, id: &ChildId) -> Option<&'a Kind> {
+    pub fn kind_of_run(self, id: &ChildId) -> Option<&'a Kind> {
         Some(&self.0.children.get(id)?.local()?.spec().kind)
     }
 
@@ -123,7 +122,6 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns the children, without those that are idle or in a routine wake or idle stop.
-    #[cfg(feature = "runtime")]
     pub fn awaited_children(&self) -> Vec<ChildInfo> {
         let entity_kinds = self.entity_kinds();
         // The record of a child that has ended no longer shows whether a call created it.
@@ -148,14 +146,12 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns the children that should run and have no instance.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn pending_ids(self) -> impl Iterator<Item = ChildId> {
+    pub fn pending_ids(self) -> impl Iterator<Item = ChildId> {
         self.0.children.pending_ids()
     }
 
     /// Returns why this member may not know of children that others have created, if there is a reason.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn isolation(self) -> Option<String> {
+    pub fn isolation(self) -> Option<String> {
         let session = &self.0.session;
         match &session.health {
             // A full store still serves reads, and gossip does without its disk.
@@ -174,8 +170,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the mode whose guarantee a confirmation of absence must meet, if the backend has a replica on each side of a
     /// partition. An unknown child has no spec, so this follows from the default mode and the quorums in use.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn mode_of_unknown_children(self) -> Option<crate::spec::Exclusivity> {
+    pub fn mode_of_unknown_children(self) -> Option<crate::spec::Exclusivity> {
         let quorum = self.0.takeover.quorum_sizes().next();
         let mode = quorum
             .map_or(self.0.config.exclusivity, |size| crate::spec::Exclusivity::Quorum { size });
@@ -183,24 +178,21 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns whether one read of the backend shows every acknowledged write.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn has_store(self) -> bool {
+    pub fn has_store(self) -> bool {
         self.0.session.has_compare_and_set()
     }
 
-    #[cfg(feature = "runtime")]
-    pub(crate) const fn capabilities(self) -> Option<&'a crate::membership::Capabilities> {
+    /// Returns the capabilities of the backend, if this member has learned them from a join.
+    pub const fn capabilities(self) -> Option<&'a crate::membership::Capabilities> {
         self.0.session.capabilities.as_ref()
     }
 
     /// Returns whether this member is a client that sees only other clients.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn is_lone_client(self) -> bool {
+    pub fn is_lone_client(self) -> bool {
         self.0.members.iter().all(|it| it.role == crate::membership::Role::Client)
     }
 
     /// Returns the size of the quorum that this member cannot reach, if it does not vote.
-    #[cfg(feature = "runtime")]
     pub fn quorum_out_of_reach(&self) -> Option<std::num::NonZeroU32> {
         let votes = self.0.members.own_role() == crate::membership::Role::Voter;
         self.0.takeover.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
@@ -209,7 +201,6 @@ impl<'a> Inspect<'a> {
     /// Returns the live members whose release cannot form a cluster with this one, sorted by name (R28).
     ///
     /// Returns `None` while this member is reading a snapshot, because it may have only some of a member's records.
-    #[cfg(feature = "runtime")]
     pub fn unsupported_members(&self) -> Option<Vec<MemberName>> {
         let session = &self.0.session;
         if !session.is_live() || session.diff.is_in_progress() {
@@ -223,38 +214,33 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns whether the scope has a record of any child, or `None` while the snapshot may still bring one.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn has_children(self) -> Option<bool> {
+    pub fn has_children(self) -> Option<bool> {
         let session = &self.0.session;
         let has_any = self.known() > 0;
         (has_any || (session.is_live() && !session.diff.is_in_progress())).then_some(has_any)
     }
 
     /// Returns the number of known ids, including terminated children.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn known(self) -> usize {
+    pub fn known(self) -> usize {
         self.0.children.len()
     }
 
     /// Returns the names that an operator has forgotten (R17).
-    #[cfg(feature = "runtime")]
     pub fn forgotten_names(&self) -> Vec<MemberName> {
         self.0.members.forgotten().iter().cloned().collect()
     }
 
     /// Returns whether an operator has forgotten the member `name` (R17).
-    #[cfg(feature = "runtime")]
-    pub(crate) fn is_forgotten(self, name: &MemberName) -> bool {
+    pub fn is_forgotten(self, name: &MemberName) -> bool {
         self.0.members.forgotten().contains(name)
     }
 
     /// Returns the members that meet the requirements of `spec`, or the reason why none does.
     /// Cordoned members count, because they keep a child whose spec is replaced.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn matching_members(
-        self,
-        spec: &ChildSpec,
-    ) -> Result<Vec<MemberName>, PendingReason> {
+    ///
+    /// # Errors
+    /// Returns the reason why a child with this spec would stay pending.
+    pub fn matching_members(self, spec: &ChildSpec) -> Result<Vec<MemberName>, PendingReason> {
         let resolved = self.0.check_spec(spec.clone(), true);
         let spec = resolved.as_ref().unwrap_or(spec);
         let members = self.0.members.iter().filter(|it| it.info.metadata.weight > 0);
@@ -543,7 +529,6 @@ const fn has_run(report: &Report) -> bool {
 }
 
 /// Returns whether a child passes through this status whenever it wakes or goes idle.
-#[cfg(feature = "runtime")]
 const fn is_part_of_idling(child: &ChildInfo) -> bool {
     match &child.status {
         Status::Idle | Status::Starting | Status::Stopping => true,

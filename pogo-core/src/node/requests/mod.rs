@@ -9,7 +9,6 @@ mod explain;
 mod in_flight;
 mod intake;
 mod leaving;
-#[cfg(feature = "runtime")]
 mod list_plans;
 mod listing;
 mod member_changes;

@@ -125,8 +125,7 @@ impl Publisher {
 impl Node {
     /// Pauses or resumes publishing, so that reports, small reads and small writes accumulate into one batch. The first
     /// input after resuming sends them.
-    #[cfg(feature = "runtime")]
-    pub(crate) const fn hold_reports(&mut self, is_held: bool) {
+    pub const fn hold_reports(&mut self, is_held: bool) {
         self.publisher.is_held = is_held;
     }
 

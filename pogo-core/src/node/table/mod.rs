@@ -473,7 +473,6 @@ impl Children {
     }
 
     /// Returns the children that should run and have no instance.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn pending_ids(&self) -> impl Iterator<Item = ChildId> {
         let pending = self.matching_entries(self.table.columns.flagged(), Child::is_pending);
         pending.into_iter().map(|(id, _)| id)

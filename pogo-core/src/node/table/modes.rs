@@ -89,28 +89,24 @@ impl ModeCounts {
     }
 
     /// Returns the modes of the children of `kind` that calls have created, each with its count.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn on_demand(&self, kind: &Kind) -> Counts {
         let groups = self.of_kind(kind).filter(|(group, _)| group.is_on_demand);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 
     /// Returns the modes of the children that follow the mode of `kind`, each with its count.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn entities(&self, kind: &Kind) -> Counts {
         let groups = self.of_kind(kind).filter(|(group, _)| group.follows_kind);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 
     /// Returns the modes of the singletons of `kind`, each with its count.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn singletons(&self, kind: &Kind) -> Counts {
         let groups = self.of_kind(kind).filter(|(group, _)| group.follows_quorum);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 
     /// Iterates over the kinds that have a singleton in another mode than `mode`. A kind can occur twice.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn singletons_outside(
         &self,
         mode: Exclusivity,

@@ -223,7 +223,7 @@ impl Liveness {
 }
 
 /// Returns how long a child may take to stop.
-pub(crate) const fn grace(shutdown: Shutdown) -> Duration {
+pub const fn grace(shutdown: Shutdown) -> Duration {
     match shutdown {
         Shutdown::Grace(grace) => grace,
         Shutdown::Immediate => Duration::ZERO,

@@ -91,7 +91,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::liveness::grace;
+pub use self::liveness::grace;
 pub use self::liveness::{is_long_enough_a_lease, lease_margin};
 pub(super) use self::{
     agreement::{disagreement, view_barrier},

@@ -62,7 +62,6 @@ impl Takeover {
     }
 
     /// Returns the smallest quorum size in use if this member lacks a quorum of that size.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn missing_quorum(&self, now: Timestamp) -> Option<NonZeroU32> {
         let (size, until) = self.quorum_deadlines().next()?;
         (until <= now).then_some(size)

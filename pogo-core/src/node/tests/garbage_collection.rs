@@ -230,7 +230,6 @@ fn job_that_a_shutdown_interrupts_is_remembered_as_failed() {
 }
 
 #[test]
-#[cfg(feature = "runtime")]
 fn blocked_collection_is_reported_until_it_continues() {
     let mut solo = member();
     solo.running("x");

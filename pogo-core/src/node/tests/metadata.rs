@@ -12,7 +12,6 @@ fn member_announces_every_feature_that_0_8_0_checks() {
     assert_eq!(solo.node.inspect().members()[0].features, features);
 }
 
-#[cfg(feature = "runtime")]
 mod unsupported_members {
     use membership::Role;
 

@@ -1,10 +1,8 @@
 //! Unit tests of a single node, with a fake backend, children and clock.
 
-#[cfg(feature = "runtime")]
 mod agreement;
 mod alarms;
 mod allow_lists;
-#[cfg(feature = "runtime")]
 mod amendments;
 mod backpressure;
 mod balancing;
@@ -34,18 +32,15 @@ mod metadata;
 mod move_limits;
 mod moving;
 mod name_conflicts;
-#[cfg(feature = "runtime")]
 mod only_child;
 mod outcomes;
 mod pending_reasons;
 mod read_only;
 mod replaced_members;
 mod requests;
-#[cfg(feature = "runtime")]
 mod rollbacks;
 mod rollout;
 mod safe_stops;
-#[cfg(feature = "runtime")]
 mod sets;
 mod signals;
 mod singletons;

@@ -60,7 +60,6 @@ fn new_process_waits_until_the_checkpoint_is_written_back() {
 }
 
 #[test]
-#[cfg(feature = "runtime")]
 fn accepted_loss_delays_no_later_process() {
     let (mut survivor, child, [older, _]) = witness(&strict());
     go_back_to(&mut survivor, &child, &older);

@@ -95,7 +95,6 @@ fn member_waits_for_a_late_holder_to_write_its_checkpoint_back() {
 }
 
 #[test]
-#[cfg(feature = "runtime")]
 fn strict_child_waits_until_an_operator_accepts_an_older_checkpoint() {
     let (mut solo, child, [older, _]) = witness(&strict());
     solo.store.insert(state_key(&id(&child)), older.clone());

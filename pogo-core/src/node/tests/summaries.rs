@@ -4,7 +4,7 @@ use super::{
     checkpoints::{forks, left_elsewhere, losses, stored_state},
     *,
 };
-use crate::{node::wire::state_key, spec::Handover, store::FeedRecord};
+use crate::{history::StateSummary, membership, node::wire::state_key, spec::Handover};
 
 type Store = BTreeMap<Key, Record>;
 
@@ -15,11 +15,13 @@ fn key() -> Key {
 /// Stores a record, and delivers it as a store's feed does.
 fn deliver(solo: &mut TestNode, key: &Key, record: &Record) {
     solo.store.insert(key.clone(), record.clone());
-    let delivered = FeedRecord::of(key, record.clone());
-    assert_eq!(matches!(delivered, FeedRecord::Summary(_)), is_state_key(key));
-    for event in FeedRecord::events([(key.clone(), delivered)], 1) {
-        solo.event(event);
-    }
+
+    let summary = StateSummary::of(key, record);
+    assert_eq!(summary.is_some(), is_state_key(key));
+    solo.event(match summary {
+        Some(summary) => membership::Event::Summaries(vec![(key.clone(), summary)]),
+        None => membership::Event::Shared(vec![(key.clone(), record.clone())]),
+    });
 }
 
 fn read_snapshot(solo: &mut TestNode, store: &Store, rolled_back: bool) {

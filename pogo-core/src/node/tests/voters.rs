@@ -74,7 +74,6 @@ fn answers_of_non_voters_give_no_quorum() {
 }
 
 #[test]
-#[cfg(feature = "runtime")]
 fn quorum_is_regained_while_no_child_waits_for_it() {
     let mut solo = three_voters();
     for child in start_children(&mut solo, &PEERS) {

@@ -10,11 +10,11 @@ use crate::id::SetName;
 pub struct Declaration {
     /// The child's set. Without one, the declaration only keeps a finished job from running again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) set: Option<SetName>,
+    pub set: Option<SetName>,
     /// The revision of the list that provided the spec. A manual replacement clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
     /// Whether the record is a copy of an earlier version, whose instance keeps running.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_copy: bool,
+    pub is_copy: bool,
 }

@@ -9,10 +9,11 @@ type Digest = [u8; 8];
 
 /// A summary of one list. It protects unchanged children without a write to each of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Manifest {
-    pub(crate) revision: u64,
+pub struct Manifest {
+    /// The revision of the list.
+    pub revision: u64,
     /// Whether the children that the list lacks should stop.
-    pub(crate) prunes: bool,
+    pub prunes: bool,
     /// The digests of each child's id and spec, sorted.
     pub(in crate::node) entries: Vec<(Digest, Digest)>,
 }

@@ -77,7 +77,8 @@ pub(in crate::node) struct MetadataRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListId {
     pub(crate) revision: u64,
-    pub(crate) digest: u64,
+    /// The digest of the list's manifest.
+    pub digest: u64,
 }
 
 /// The values that a member allows for one argument of a kind.

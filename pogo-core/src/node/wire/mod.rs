@@ -10,7 +10,6 @@ mod crashes_record;
 mod declaration;
 mod drain_record;
 mod failures_record;
-#[cfg(feature = "runtime")]
 pub(crate) mod fuzz;
 pub(super) mod manifest;
 mod metadata_record;
@@ -34,10 +33,6 @@ pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 pub(super) use self::timing_record::{Millis, TimingRecord};
-#[cfg_attr(
-    not(feature = "runtime"),
-    expect(unreachable_pub, reason = "the runtime exports it")
-)]
 pub use self::trial_record::TrialStage;
 pub(super) use self::trial_record::{Fault, TrialRecord};
 pub(super) use self::view_record::{LossesView, QuorumView, ViewRecord};
@@ -99,7 +94,8 @@ impl SharedKey {
     }
 }
 
-pub(crate) fn spec_key(id: &ChildId) -> Key {
+/// Returns the key of a child's spec record.
+pub fn spec_key(id: &ChildId) -> Key {
     Key::joined("spec/", id.as_str())
 }
 
@@ -121,7 +117,8 @@ pub(super) fn crashes_key(id: &ChildId) -> Key {
     Key::joined("strikes/", id.as_str())
 }
 
-pub(crate) fn alarm_key(id: &ChildId) -> Key {
+/// Returns the key under which older releases stored a child's alarm.
+pub fn alarm_key(id: &ChildId) -> Key {
     Key::joined("alarm/", id.as_str())
 }
 
@@ -135,7 +132,8 @@ pub fn is_forgotten<'a>(name: &MemberName, read: impl FnOnce(Key) -> Option<&'a 
     value.is_some_and(|it| from_json::<MemberRecord>(it).is_ok_and(|it| it.forgotten))
 }
 
-pub(crate) fn set_key(name: &SetName) -> Key {
+/// Returns the key of a set's manifest.
+pub fn set_key(name: &SetName) -> Key {
     Key::joined("set/", name.as_str())
 }
 

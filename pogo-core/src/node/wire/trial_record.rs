@@ -9,7 +9,6 @@ use crate::id::{ChildId, SetName};
 /// The stage of a process's trial.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[cfg_attr(not(feature = "runtime"), expect(unreachable_pub, reason = "the runtime exports it"))]
 pub enum TrialStage {
     /// The process waits for its share of the children.
     #[default]

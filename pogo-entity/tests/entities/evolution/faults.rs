@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, time::SystemTime};
 
-use pogo_core::runtime::{ChildKinds, internal::sharding::shard_all};
 use pogo_entity::Context;
+use pogo_runtime::{ChildKinds, internal::sharding::shard_all};
 use pogo_sim::kit::{Entities, FaultTest, States};
 use pogo_test_support::{by_tier, seeds};
 use serde::{Deserialize, Serialize};

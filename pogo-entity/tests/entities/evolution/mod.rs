@@ -5,12 +5,9 @@ mod property;
 
 use std::{cell::Cell, rc::Rc};
 
-use pogo_core::{
-    id::IdError,
-    runtime::{ChildContext, ChildKinds, Supervisor, internal},
-    spec::ChildSpec,
-};
+use pogo_core::{id::IdError, spec::ChildSpec};
 use pogo_entity::{Cause, EntityError, Scan};
+use pogo_runtime::{ChildContext, ChildKinds, Supervisor, internal};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{

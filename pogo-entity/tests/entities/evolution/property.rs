@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pogo_core::runtime::ChildKinds;
 use pogo_entity::Cause;
+use pogo_runtime::ChildKinds;
 use pogo_test_support::{by_tier, seeds};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

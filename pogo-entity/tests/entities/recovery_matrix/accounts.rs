@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    id::{ChildId, IdError},
-    runtime::{ChildKinds, Supervisor},
-};
+use pogo_core::id::{ChildId, IdError};
 use pogo_entity::{Context, Entity, EntityError, Handlers, Reply};
+use pogo_runtime::{ChildKinds, Supervisor};
 use serde::{Deserialize, Serialize};
 
 use super::case::Homes;

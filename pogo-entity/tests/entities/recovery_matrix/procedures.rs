@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::{RestoreOptions, RestoreReport, SnapshotError, StateChoice};
+use pogo_runtime::{RestoreOptions, RestoreReport, SnapshotError, StateChoice};
 use pogo_sim::plan::StoreOp;
 
 use super::{

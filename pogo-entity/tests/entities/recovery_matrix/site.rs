@@ -3,11 +3,8 @@
 use std::{future::poll_fn, num::NonZeroU32, pin::pin, task::Poll, time::Duration};
 
 use futures_util::future::join_all;
-use pogo_core::{
-    id::MemberName,
-    random::Rng,
-    runtime::{ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotError, Supervisor},
-};
+use pogo_core::{id::MemberName, random::Rng};
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotError, Supervisor};
 use pogo_sim::{
     kit::{Beside, SimCluster},
     plan::{BackendKind, Op, Options, Plan, StoreOp},

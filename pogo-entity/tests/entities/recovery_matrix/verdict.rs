@@ -5,8 +5,8 @@ use std::io::Cursor;
 use pogo_core::{
     id::ChildId,
     node::{Listing, Status},
-    runtime::{ClusterSnapshot, SnapshotFile, Supervisor, internal},
 };
+use pogo_runtime::{ClusterSnapshot, SnapshotFile, Supervisor, internal};
 use serde_json::Value;
 
 use super::{

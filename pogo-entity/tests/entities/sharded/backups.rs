@@ -6,10 +6,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::{
-    node::Status,
-    runtime::{ClusterSnapshot, RestoreOptions, SnapshotFile, internal::sharding},
-};
+use pogo_core::node::Status;
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, SnapshotFile, internal::sharding};
 use pogo_sim::plan::BackendKind;
 
 use super::{bank, names, operations::counts, timer, timers};

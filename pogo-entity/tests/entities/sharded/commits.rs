@@ -12,12 +12,14 @@ use pogo_core::{
         },
     },
     node::{Config, Input, Node, StartChild},
-    runtime::{Child, ChildKinds, ChildRunner, HandleEffect, ManualDriver, internal::sharding},
     shard,
     spec::{Args, ChildSpec},
     time::{Now, Timestamp, WallTime},
 };
 use pogo_entity::Entity;
+use pogo_runtime::{
+    Child, ChildKinds, ChildRunner, HandleEffect, ManualDriver, internal::sharding,
+};
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::task::JoinHandle;
 

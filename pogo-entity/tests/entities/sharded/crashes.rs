@@ -10,13 +10,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::{
-    id::ChildId,
-    node::Status,
-    runtime::{ChildKinds, internal::sharding},
-    spec::limits::CALLS_WAITING,
-};
+use pogo_core::{id::ChildId, node::Status, spec::limits::CALLS_WAITING};
 use pogo_entity::{Context, EffectId};
+use pogo_runtime::{ChildKinds, internal::sharding};
 use pogo_sim::{
     kit::{SimCluster, crash_member},
     plan::{BackendKind, Op, StoreOp},

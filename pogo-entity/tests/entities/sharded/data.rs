@@ -10,11 +10,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::runtime::{
+use pogo_entity::{Consistency, Context, EffectId, Entity, EntityError, Handlers, Reply};
+use pogo_runtime::{
     ChildKinds,
     internal::sharding::{duplicate_shards, purge_tombstones, shard_all},
 };
-use pogo_entity::{Consistency, Context, EffectId, Entity, EntityError, Handlers, Reply};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op},

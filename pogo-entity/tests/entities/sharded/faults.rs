@@ -2,8 +2,8 @@
 
 use std::convert::identity;
 
-use pogo_core::runtime::{ChildKinds, Exit, internal::sharding::duplicate_shards};
 use pogo_entity::{Context, Delivery, Entity, Handlers, Reply};
+use pogo_runtime::{ChildKinds, Exit, internal::sharding::duplicate_shards};
 use pogo_sim::kit::{Entities, FaultTest, States};
 use pogo_test_support::{by_tier, seeds};
 use serde::{Deserialize, Serialize};

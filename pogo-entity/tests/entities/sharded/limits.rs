@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Cause, DeliveryError, Entity, Handlers};
+use pogo_runtime::ChildKinds;
 use pogo_sim::kit::SimCluster;
 use pogo_test_support::by_tier;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};

@@ -21,11 +21,9 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    id::ChildId,
-    runtime::{ChildKinds, internal::sharding},
-};
+use pogo_core::id::ChildId;
 use pogo_entity::{Context, Entity};
+use pogo_runtime::{ChildKinds, internal::sharding};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 

@@ -3,11 +3,9 @@
 use std::{convert::identity, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
-use pogo_core::{
-    runtime::ChildKinds,
-    spec::{ChildSpec, Shutdown},
-};
+use pogo_core::spec::{ChildSpec, Shutdown};
 use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_runtime::ChildKinds;
 use pogo_sim::kit::SimCluster;
 use serde::{Deserialize, Serialize};
 

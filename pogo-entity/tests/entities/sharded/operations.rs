@@ -5,14 +5,12 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use pogo_core::{
-    node::{ChildInfo, Status, Terminated},
-    runtime::{
-        ChildKinds, ChildStateError, ShardedKind, StateChoice,
-        internal::sharding::{self, RowListing},
-    },
-};
+use pogo_core::node::{ChildInfo, Status, Terminated};
 use pogo_entity::Entity;
+use pogo_runtime::{
+    ChildKinds, ChildStateError, ShardedKind, StateChoice,
+    internal::sharding::{self, RowListing},
+};
 use pogo_sim::{
     kit::SimCluster,
     plan::{Op, StoreOp},

@@ -1,10 +1,8 @@
 //! A retirement strands no message that is on its way to the kind.
 
-use pogo_core::{
-    id::ChildId,
-    runtime::{Builder, MemoryOnly, RetireError, Supervisor},
-};
+use pogo_core::id::ChildId;
 use pogo_entity::{Context, Entity, Handlers, Reply};
+use pogo_runtime::{Builder, MemoryOnly, RetireError, Supervisor};
 use pogo_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 

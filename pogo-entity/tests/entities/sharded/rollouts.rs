@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use pogo_core::runtime::{ChildKinds, internal};
+use pogo_runtime::{ChildKinds, internal};
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 

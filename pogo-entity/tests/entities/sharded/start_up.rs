@@ -4,11 +4,11 @@ use std::{fmt::Display, sync::Arc};
 
 use futures_util::{FutureExt, StreamExt};
 use pogo_core::{
-    runtime::{ApplyOptions, Builder, ChildContext, Exit, MemoryOnly, Supervisor},
     shard,
     spec::{Args, ChildSpec, Exclusivity},
 };
 use pogo_entity::{Entity, EntityError, EntityKind, Handlers, Scan};
+use pogo_runtime::{ApplyOptions, Builder, ChildContext, Exit, MemoryOnly, Supervisor};
 use pogo_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 

@@ -17,8 +17,8 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event, Status},
-    runtime::internal::{self, lookup_child},
 };
+use pogo_runtime::internal::{self, lookup_child};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
 

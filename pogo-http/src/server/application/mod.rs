@@ -12,10 +12,8 @@ use futures_util::{
     FutureExt,
     future::{self, BoxFuture},
 };
-use pogo_core::{
-    node::DrainReport,
-    runtime::{Supervisor, internal},
-};
+use pogo_core::node::DrainReport;
+use pogo_runtime::{Supervisor, internal};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 
 use self::{

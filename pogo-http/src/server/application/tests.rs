@@ -11,7 +11,9 @@ use axum::{
 use futures_util::stream;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use pogo_core::{membership::MemberStatus, memory::MemoryBackend, runtime::MemoryOnly};
+use pogo_core::membership::MemberStatus;
+use pogo_membership_memory::MemoryBackend;
+use pogo_runtime::MemoryOnly;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

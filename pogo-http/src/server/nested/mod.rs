@@ -17,7 +17,7 @@ use axum::{
 };
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use pogo_core::runtime::Supervisor;
+use pogo_runtime::Supervisor;
 
 use crate::{Interface, Settings, auth::ClientAddr, error::ApiError};
 
@@ -40,7 +40,7 @@ use crate::{Interface, Settings, auth::ClientAddr, error::ApiError};
 /// # Examples
 /// ```
 /// # use std::net::SocketAddr;
-/// # async fn example(supervisor: pogo_core::runtime::Supervisor<()>) -> std::io::Result<()> {
+/// # async fn example(supervisor: pogo_runtime::Supervisor<()>) -> std::io::Result<()> {
 /// let dashboard = pogo_http::router(&supervisor, pogo_http::Settings::default());
 /// let app = axum::Router::new().nest_service("/admin/pogo", dashboard);
 /// let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
-use pogo_core::{memory::MemoryBackend, runtime::MemoryOnly};
+use pogo_membership_memory::MemoryBackend;
+use pogo_runtime::MemoryOnly;
 
 use super::*;
 use crate::Token;

@@ -8,10 +8,10 @@ mod users;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
+use pogo_backend::SystemClock;
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{Join, MemberMetadata, Membership, NameChoice, Session},
-    runtime::SystemClock,
     time::WallTime,
 };
 use pogo_gossip::{

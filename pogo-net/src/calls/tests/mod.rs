@@ -11,15 +11,15 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::BoxStream};
+use pogo_backend::random;
 use pogo_core::{
-    backend::random,
     id::{BootId, MemberId, MemberName, Scope},
     membership::{
         Event, Join, MemberMetadata, MemberStatus, Membership, NameChoice, Presence, Stream,
     },
-    memory::MemoryBackend,
     time::{Clock, Now, Timestamp, WallTime},
 };
+use pogo_membership_memory::MemoryBackend;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::watch,

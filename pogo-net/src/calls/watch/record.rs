@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pogo_backend::store::{decode, encode};
 use pogo_core::{
     id::MemberId,
     membership::{CHALLENGE_RECORD, OwnedUpdate},
     record::Key,
-    store::{decode, encode},
 };
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::guardian::trusts_counters;
 use pogo_core::{
-    guardian::trusts_counters,
     id::{BootId, MemberId},
     membership::{
         CALLS_ADDRESS, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate, Role,

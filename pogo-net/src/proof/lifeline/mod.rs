@@ -29,7 +29,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{backend::random, membership::Backoff, mutant::is_mutated};
+use pogo_backend::random;
+use pogo_core::{membership::Backoff, mutant::is_mutated};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -2,7 +2,8 @@
 
 use std::{net::Ipv4Addr, os::fd::AsRawFd};
 
-use pogo_core::{backend::key::Key as SharedKey, id::ClusterName};
+use pogo_backend::key::Key as SharedKey;
+use pogo_core::id::ClusterName;
 use tokio::net::TcpListener;
 
 use super::*;

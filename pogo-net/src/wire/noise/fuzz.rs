@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use pogo_core::{backend::key::Key, id::ClusterName};
+use pogo_backend::key::Key;
+use pogo_core::id::ClusterName;
 
 use super::{Accepting, Encryptor, MESSAGE_BYTES, respond, transport::Session};
 use crate::wire::{FRAME_HEADER, MAX_MESSAGE, Opener, SecurityContext};

@@ -11,7 +11,8 @@
 
 use std::{fmt, io};
 
-use pogo_core::{backend::random, id::ClusterName};
+use pogo_backend::random;
+use pogo_core::id::ClusterName;
 use snow::{Builder, Error, HandshakeState};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 

@@ -1,9 +1,7 @@
 use std::assert_matches;
 
-use pogo_core::{
-    backend::key::{Key, KeyRing},
-    id::ClusterName,
-};
+use pogo_backend::key::{Key, KeyRing};
+use pogo_core::id::ClusterName;
 use tempfile::NamedTempFile;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

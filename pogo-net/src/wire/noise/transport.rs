@@ -15,7 +15,7 @@
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use hmac::{Hmac, KeyInit, Mac};
-use pogo_core::backend::key::KeyRing;
+use pogo_backend::key::KeyRing;
 use sha2::Sha256;
 use snow::{HandshakeState, StatelessTransportState};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::runtime::ClusterSnapshot;
+use pogo_runtime::ClusterSnapshot;
 
 use super::{FAULT_TIME, FaultRun, unavailable};
 use crate::{invariant::Violation, kit::Beside};

@@ -19,11 +19,11 @@ use futures_util::future::join_all;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Config, Listing, Status},
-    runtime::{
-        ChildKinds, ChildRunner,
-        internal::{self, sharding},
-    },
     spec::Exclusivity,
+};
+use pogo_runtime::{
+    ChildKinds, ChildRunner,
+    internal::{self, sharding},
 };
 use rustc_hash::FxBuildHasher;
 use tokio::task::JoinHandle;

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use pogo_core::{
-    id::MemberName,
-    runtime::{ClusterSnapshot, Supervisor, internal},
-};
+use pogo_core::id::MemberName;
+use pogo_runtime::{ClusterSnapshot, Supervisor, internal};
 
 use super::{FaultRun, recovery::Outcome, unavailable};
 use crate::{invariant::Violation, keyed_random::Draws, plan::Op};

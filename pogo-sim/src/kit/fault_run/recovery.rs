@@ -6,8 +6,8 @@ use futures_util::future::{BoxFuture, FutureExt, maybe_done};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{Listing, Status},
-    runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal},
 };
+use pogo_runtime::{ClusterSnapshot, RestoreOptions, Supervisor, internal};
 
 use super::{FaultRun, STEP_TIMEOUT, unavailable};
 use crate::{

@@ -8,9 +8,9 @@ use std::{
 use pogo_core::{
     id::MemberName,
     membership::{Answer, Event, MemberMetadata, MembershipError, MembershipRequest, NameChoice},
-    memory::{self, Crash, Hub, HubConfig},
     time::{Now, Timestamp},
 };
+use pogo_membership_memory::{Crash, Hub, HubConfig, SessionId};
 
 use super::{BackendOutput, Delivery, Joiner, Session};
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 pub(in crate::world) struct HubBackend {
     hub: Hub,
     lease_ttl: Duration,
-    sessions: BTreeMap<Session, memory::SessionId>,
+    sessions: BTreeMap<Session, SessionId>,
     /// The latest session of each process, even if the join response is still in flight.
     last: BTreeMap<Process, Session>,
     deliveries: VecDeque<Delivery>,

@@ -13,7 +13,7 @@ mod recovery;
 
 use std::mem;
 
-use pogo_core::runtime::{MemoryOnly, Supervisor};
+use pogo_runtime::{MemoryOnly, Supervisor};
 
 use self::{
     cluster::Cluster,

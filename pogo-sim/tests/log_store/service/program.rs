@@ -7,16 +7,16 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use pogo_backend::store::lock;
 use pogo_core::{
     id::{FencingToken, RunId},
-    runtime::{
-        Builder, ChildContext, Exit, MemoryOnly, Supervisor, internal::start_in_virtual_time,
-    },
     spec::Exclusivity,
-    store::lock,
     time::Clock,
 };
 use pogo_entity::Entity;
+use pogo_runtime::{
+    Builder, ChildContext, Exit, MemoryOnly, Supervisor, internal::start_in_virtual_time,
+};
 use pogo_schedule::{BuilderExt, Run, Schedule};
 use pogo_sim::promise::{Instance, UserEvent};
 

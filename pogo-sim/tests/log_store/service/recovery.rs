@@ -6,13 +6,13 @@ use std::{
 };
 
 use futures_util::FutureExt;
+use pogo_backend::store::lock;
 use pogo_core::{
     id::ChildId,
     node::{Listing, Status},
-    runtime::StateChoice,
-    store::lock,
 };
 use pogo_entity::Entity;
+use pogo_runtime::StateChoice;
 
 use super::{
     Member,

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{self, BoxFuture};
+use pogo_backend::store::lock;
 use pogo_core::{
     id::{BootId, MemberId, MemberName},
     membership::{
@@ -12,7 +13,6 @@ use pogo_core::{
         OwnedUpdate, Presence, Storage, Stream, Suspects, Switchboard, holds::Holds,
     },
     record::Key,
-    store::lock,
     time::Timestamp,
 };
 use tokio::{

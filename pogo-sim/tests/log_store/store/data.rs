@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::store::{
+    FeedRecord, KnownState, Segment, StoredRecord, decode, encode,
+    log_store::{Change, Entry, Evidence, session_id},
+};
 use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     record::{Key, Record, Stamp},
-    store::{
-        FeedRecord, KnownState, Segment, StoredRecord, decode, encode,
-        log_store::{Change, Entry, Evidence, session_id},
-    },
     time::Timestamp,
 };
 

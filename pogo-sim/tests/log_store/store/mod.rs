@@ -12,15 +12,15 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    JoinProgress, capabilities, lock,
+    log_store::{self, LogStore, RetainedStates},
+};
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, MemberMetadata, Membership, MembershipError,
         NameChoice, Session,
-    },
-    store::{
-        JoinProgress, capabilities, lock,
-        log_store::{self, LogStore, RetainedStates},
     },
 };
 

@@ -3,19 +3,19 @@
 use std::{collections::BTreeMap, future, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use pogo_backend::store::{
+    ConnectionId, FeedRecord, KnownState, Segment, StoredRecord, Write, encode,
+    log_store::{
+        self, Caller, Change, DumpScan, Entry, ErrorKind, Evidence, Heartbeat, Holder, Intent,
+        LogLine, LogPosition, LogReader, LogStore, NameAction, NameState, Reread, SegmentWrite,
+        SessionRequests, SnapshotPage, StoreError, StoredClaim, is_consecutive, is_removal,
+        session_id,
+    },
+};
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::{ExpelOutcome, MembershipError},
     record::{Key, Record, Stamp},
-    store::{
-        ConnectionId, FeedRecord, KnownState, Segment, StoredRecord, Write, encode,
-        log_store::{
-            self, Caller, Change, DumpScan, Entry, ErrorKind, Evidence, Heartbeat, Holder, Intent,
-            LogLine, LogPosition, LogReader, LogStore, NameAction, NameState, Reread, SegmentWrite,
-            SessionRequests, SnapshotPage, StoreError, StoredClaim, is_consecutive, is_removal,
-            session_id,
-        },
-    },
 };
 use tokio::time::timeout;
 

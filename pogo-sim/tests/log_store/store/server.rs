@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
+use pogo_backend::store::{
+    lock,
+    log_store::{ErrorKind, StoreError},
+};
 use pogo_core::{
     id::{BootId, MemberId, MemberName},
     random::Rng,
     record::{Key, Record, Stage, Stamp, Version},
-    store::{
-        lock,
-        log_store::{ErrorKind, StoreError},
-    },
     time::{Clock, Timestamp},
 };
 use tokio::{runtime::Handle, sync::Notify, time::timeout};

@@ -2,10 +2,9 @@
 
 use std::cell::Cell;
 
+use pogo_backend::store::first_epoch;
 use pogo_conformance::free_address;
-use pogo_core::{
-    id::ClusterName, membership::ExpelOutcome, record::Key, store::first_epoch, time::WallTime,
-};
+use pogo_core::{id::ClusterName, membership::ExpelOutcome, record::Key, time::WallTime};
 use pogo_membership_postgres::{Schema, migrate};
 
 use super::{

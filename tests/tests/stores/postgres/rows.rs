@@ -2,12 +2,10 @@
 
 use std::{num::NonZeroU16, sync::Arc};
 
-use pogo_core::{
-    membership::{
-        MembershipError,
-        rows::{Home, PageQuery, RowChange, RowCommit, RowRequest, RowResponse, RowStatus, Tag},
-    },
-    store::random_u64,
+use pogo_backend::store::random_u64;
+use pogo_core::membership::{
+    MembershipError,
+    rows::{Home, PageQuery, RowChange, RowCommit, RowRequest, RowResponse, RowStatus, Tag},
 };
 use pogo_membership_postgres::Schema;
 use tokio_postgres::Client;

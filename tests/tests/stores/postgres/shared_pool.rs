@@ -9,10 +9,8 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{
-    memory::MemoryBackend,
-    runtime::{ChildContext, Exit, MemoryOnly, Supervisor},
-};
+use pogo_membership_memory::MemoryBackend;
+use pogo_runtime::{ChildContext, Exit, MemoryOnly, Supervisor};
 use sqlx::{Connection, PgConnection, PgPool, postgres::PgPoolOptions, query_scalar, raw_sql};
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// An alarm that is still due after this long makes its child unhealthy. A move waits this long for its handler.
-pub(crate) const ALARM_OVERDUE: Duration = Duration::from_secs(60);
+pub const ALARM_OVERDUE: Duration = Duration::from_secs(60);
 /// The delay before a failed alarm is delivered again. It doubles with each failure.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
@@ -37,7 +37,8 @@ pub enum AlarmChange {
 }
 
 impl AlarmChange {
-    pub(crate) fn due_time(self, now: WallTime) -> Option<WallTime> {
+    /// Returns when the alarm is due after this change, or `None` if the change cancels it.
+    pub fn due_time(self, now: WallTime) -> Option<WallTime> {
         match self {
             Self::At(at) => Some(at),
             Self::After(delay) => {

@@ -62,7 +62,6 @@ impl Forks {
     }
 
     /// Iterates over the branch and stamp of each tombstone.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn deleted(&self) -> impl Iterator<Item = (Branch, Stamp)> {
         let tombstones = self.0.iter().filter(|(_, fork)| fork.history.is_none());
         tombstones.map(|(branch, fork)| (*branch, fork.stamp))

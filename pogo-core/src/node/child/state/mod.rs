@@ -66,8 +66,7 @@ pub(super) use self::{
     summaries::{AfterSummary, merge_summary},
     undo::{carry_over, stays_after_exit},
 };
-#[cfg(feature = "runtime")]
-pub(crate) use self::{alarm::ALARM_OVERDUE, stored::STATE_WAS_LOST};
+pub use self::{alarm::ALARM_OVERDUE, stored::STATE_WAS_LOST};
 pub(in crate::node) use self::{
     commit::{on_alarm_change, on_alarm_handled, on_checkpoint, on_unranked_checkpoint},
     completion::delete_completed,

@@ -90,7 +90,6 @@ impl AlarmCopy {
     }
 }
 
-#[cfg(feature = "runtime")]
 impl crate::node::child::Child {
     /// Returns the record if it has a change that the history lacks.
     pub(in crate::node) fn alarm_outside_history(&self) -> Option<Record> {

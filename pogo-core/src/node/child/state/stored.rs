@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Why an idle or paused child is unhealthy if the backend has lost its checkpoint.
-pub(crate) const STATE_WAS_LOST: &str = "the backend has lost its checkpoint: restore a snapshot, \
+pub const STATE_WAS_LOST: &str = "the backend has lost its checkpoint: restore a snapshot, \
     or accept the loss with `pogo state ID --choose empty` (`current` if an older checkpoint remains)";
 
 /// Why an idle or paused child is unhealthy if its latest run could not decode its state.
@@ -205,7 +205,6 @@ impl Child {
     }
 
     /// Returns whether the backend has gone back to an ancestor of a lost checkpoint, and no operator has accepted that.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn is_rolled_back(&self) -> bool {
         let Some((replica, (spec, _))) = self.stored().replica().zip(self.live_spec()) else {
             return false;

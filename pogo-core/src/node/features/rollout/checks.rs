@@ -21,7 +21,8 @@ pub struct RolloutProblem {
 }
 
 impl Inspect<'_> {
-    pub(crate) const fn trial_stage(self) -> TrialStage {
+    /// Returns the stage of this member's trial.
+    pub const fn trial_stage(self) -> TrialStage {
         self.node().rollout.trial.stage()
     }
 

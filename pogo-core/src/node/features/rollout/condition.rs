@@ -15,13 +15,11 @@ use crate::{
 };
 
 /// Why an entity with a large state is unhealthy. It still serves requests, so no deploy waits for this to end.
-#[cfg_attr(not(feature = "runtime"), expect(unreachable_pub, reason = "the runtime exports it"))]
 pub const LARGE_STATE_REASON: &str =
     "its state is over 768 KiB, near the limit of 1 MiB: remove old data or split the entity";
 
 /// Returns whether a run's health allows it to do its work. The health of a monitor or schedule describes its target or
 /// last run, so it does not count. Neither does the size of an entity.
-#[cfg_attr(not(feature = "runtime"), expect(unreachable_pub, reason = "the runtime exports it"))]
 pub fn is_able_to_work(kind: &Kind, unhealthy: Option<&str>, status: Option<&AppStatus>) -> bool {
     let has_schedule = |status: Value| status.get("schedule").is_some_and(|it| !it.is_null());
 

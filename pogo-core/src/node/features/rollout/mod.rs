@@ -14,9 +14,8 @@
 //! | `lists` | Watches the children that an agreed list has changed |
 //! | `checks` | Reads the verdicts of all members |
 
-#[cfg(feature = "runtime")]
-pub(crate) mod checks;
-pub(crate) mod condition;
+pub mod checks;
+pub mod condition;
 mod confirmation;
 mod faults;
 mod lists;
@@ -39,10 +38,6 @@ use self::{
     trial::{Finding, Observation, Trial},
 };
 pub(in crate::node) use self::{predecessors::before_departure, relocation::on_failure};
-#[cfg_attr(
-    not(feature = "runtime"),
-    expect(unreachable_pub, reason = "the runtime exports it")
-)]
 pub use crate::node::wire::TrialStage;
 use crate::{
     id::{ChildId, MemberName},

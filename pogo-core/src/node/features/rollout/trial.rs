@@ -90,7 +90,6 @@ impl Trial {
         self.stage
     }
 
-    #[cfg(any(feature = "runtime", test))]
     pub(super) const fn probe_stage(&self) -> TrialStage {
         if self.is_probe_final { TrialStage::Proven } else { self.stage }
     }

@@ -16,15 +16,21 @@ use crate::{
 };
 
 /// The key of a record that a snapshot can contain.
-pub(crate) enum SavedKey {
+#[derive(Debug)]
+pub enum SavedKey {
+    /// A child's spec.
     Spec(ChildId),
+    /// A child's state.
     State(ChildId),
+    /// The record of a member name, which has its cordon.
     Member(MemberName),
+    /// A set's manifest.
     Set(SetName),
 }
 
 impl SavedKey {
-    pub(crate) fn parse(key: &Key) -> Option<Self> {
+    /// Returns `None` if a snapshot does not contain the record with this key.
+    pub fn parse(key: &Key) -> Option<Self> {
         match SharedKey::parse(key).ok()? {
             SharedKey::Spec(id) => Some(Self::Spec(id)),
             SharedKey::State(id) => Some(Self::State(id)),
@@ -39,18 +45,18 @@ impl SavedKey {
 }
 
 /// Returns whether the record of a member cordons it.
-pub(crate) fn is_cordon(record: &Record) -> bool {
+pub fn is_cordon(record: &Record) -> bool {
     let value = record.value.as_ref().and_then(|it| from_json::<MemberRecord>(it).ok());
     value.is_some_and(|it| it.cordoned)
 }
 
 /// The facts about the cluster that a dump depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct DumpPlan {
+pub struct DumpPlan {
     /// The quorum whose writes the dump must order, or `None` for the writes of all live members.
-    pub(crate) quorum: Option<NonZeroU32>,
+    pub quorum: Option<NonZeroU32>,
     /// Whether the backend orders all writes of a record, so that no entity can fork.
-    pub(crate) has_store: bool,
+    pub has_store: bool,
     /// Whether this member has every acknowledged write, because all others have left.
     is_last: bool,
     default_mode: Exclusivity,
@@ -58,7 +64,7 @@ pub(crate) struct DumpPlan {
 
 impl DumpPlan {
     /// Returns why no dump can be exact for `child`, if there is a reason.
-    pub(crate) fn obstacle(self, child: &SavedChild) -> Option<String> {
+    pub fn obstacle(self, child: &SavedChild) -> Option<String> {
         if self.has_store || !child.state.as_ref().is_some_and(is_entity_state) {
             return None;
         }
@@ -77,7 +83,8 @@ impl DumpPlan {
 }
 
 impl Inspect<'_> {
-    pub(crate) fn dump_plan(self) -> DumpPlan {
+    /// Returns how a save must read the records of this cluster.
+    pub fn dump_plan(self) -> DumpPlan {
         let node = self.node();
         let entity = EntityMode { consistency: Consistency::Deployment, exclusivity: None };
         let size = self.quorum_of(entity).or_else(|| node.takeover.quorum_sizes().min());
@@ -113,7 +120,7 @@ impl Inspect<'_> {
     }
 
     /// Returns the quorum of the voters, unless this member is an observer that has started before them.
-    pub(crate) fn restore_quorum(self) -> Option<NonZeroU32> {
+    pub fn restore_quorum(self) -> Option<NonZeroU32> {
         let node = self.node();
         let wants_to_vote = node.config.metadata.role() == Role::Voter;
         let configured = node.session.configured_quorum().filter(|_| wants_to_vote);
@@ -121,7 +128,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether a cluster with voters stores the state of this child on a quorum.
-    pub(crate) fn stores_on_quorum(self, spec: &ChildSpec) -> bool {
+    pub fn stores_on_quorum(self, spec: &ChildSpec) -> bool {
         spec.is_singleton() || self.node().member_facts().state_quorum(spec).is_some()
     }
 }

@@ -72,14 +72,17 @@ struct InboxRow<'a> {
 
 /// What a saved entity does on its own once it is restored.
 #[derive(Debug, Clone)]
-pub(crate) struct SavedEntity {
-    pub(crate) kind: Kind,
-    pub(crate) has_outbox: bool,
-    pub(crate) has_alarm: bool,
+pub struct SavedEntity {
+    /// The entity's kind.
+    pub kind: Kind,
+    /// Whether its outbox has any entry.
+    pub has_outbox: bool,
+    /// Whether it has an alarm.
+    pub has_alarm: bool,
     /// The number of effects in the outbox.
-    pub(crate) effects: usize,
+    pub effects: usize,
     /// The entities that the outbox addresses.
-    pub(crate) receivers: Vec<ChildId>,
+    pub receivers: Vec<ChildId>,
 }
 
 fn outbox_of(checkpoint: &[u8]) -> Vec<Route> {
@@ -96,12 +99,12 @@ fn count_effects(outbox: &[Route]) -> usize {
 }
 
 /// Returns the number of effects in the outbox of an entity's checkpoint.
-pub(crate) fn pending_effects(checkpoint: &[u8]) -> usize {
+pub fn pending_effects(checkpoint: &[u8]) -> usize {
     count_effects(&outbox_of(checkpoint))
 }
 
 /// Returns the entities that the outbox of a checkpoint addresses. Any other state has none.
-pub(crate) fn receivers_of(checkpoint: &[u8]) -> Vec<ChildId> {
+pub fn receivers_of(checkpoint: &[u8]) -> Vec<ChildId> {
     if !checkpoint.starts_with(CHECKPOINT_PREFIX) {
         return Vec::new();
     }
@@ -112,7 +115,7 @@ pub(crate) fn receivers_of(checkpoint: &[u8]) -> Vec<ChildId> {
 ///
 /// An entity takes the marker of a process that is not a member for a crash, and fails the message. In a snapshot, a marker
 /// usually means only that the handler was running during the save.
-pub(crate) fn without_start_markers(checkpoint: &Bytes) -> Bytes {
+pub fn without_start_markers(checkpoint: &Bytes) -> Bytes {
     clear_start_markers(checkpoint).unwrap_or_else(|| checkpoint.clone())
 }
 
@@ -144,24 +147,24 @@ fn clear_start_markers(checkpoint: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns whether a state record has the checkpoint of an entity.
-pub(crate) fn is_entity_state(record: &Record) -> bool {
+pub fn is_entity_state(record: &Record) -> bool {
     super::state_json(record).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
 }
 
 /// Returns the spec in a record if a call has created the child, which then has the mode of its kind (R39).
-pub(crate) fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
+pub fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
     let value = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?;
     value.activation.is_on_demand.then_some(value.spec)
 }
 
 /// Returns the spec in a record, unless the child has ended.
-pub(crate) fn live_spec(record: &Record) -> Option<Arc<ChildSpec>> {
+pub fn live_spec(record: &Record) -> Option<Arc<ChildSpec>> {
     Some(SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?.spec)
 }
 
 /// Returns the spec record with another `mode`, and paused if `pause` is set. A singleton, or a child without a
 /// `mode`, runs in the mode `resolved`.
-pub(crate) fn adapted_spec(
+pub fn adapted_spec(
     record: &Record,
     mode: Option<Exclusivity>,
     resolved: Option<Exclusivity>,
@@ -178,7 +181,7 @@ pub(crate) fn adapted_spec(
 }
 
 /// Returns the spec record with a restore's hold (R41), unless the child is paused already.
-pub(crate) fn held_spec(record: &Record) -> Option<Record> {
+pub fn held_spec(record: &Record) -> Option<Record> {
     changed_spec(record, |value| {
         if !value.activation.is_paused_by_client() {
             value.activation = Transition::Hold(RESTORE).apply(value.activation);
@@ -187,7 +190,7 @@ pub(crate) fn held_spec(record: &Record) -> Option<Record> {
 }
 
 /// Returns the spec record without a restore's hold, if it has one.
-pub(crate) fn released_spec(record: &Record) -> Option<Record> {
+pub fn released_spec(record: &Record) -> Option<Record> {
     changed_spec(record, |it| it.activation = Transition::Release(RESTORE).apply(it.activation))
 }
 
@@ -210,7 +213,7 @@ fn changed_spec(record: &Record, change: impl FnOnce(&mut SpecRecord)) -> Option
 
 impl SavedChild {
     /// Returns `None` unless the saved state is that of an entity.
-    pub(crate) fn entity(&self) -> Option<SavedEntity> {
+    pub fn entity(&self) -> Option<SavedEntity> {
         let entry = Entry::read(self.state.as_ref()?)?;
         let json = entry.state().filter(|it| it.starts_with(CHECKPOINT_PREFIX))?;
         let outbox = outbox_of(&json);
@@ -224,21 +227,22 @@ impl SavedChild {
     }
 
     /// Applies [`without_start_markers`] to the saved state.
-    pub(crate) fn without_start_markers(self) -> Self {
+    #[must_use]
+    pub fn without_start_markers(self) -> Self {
         let entry = self.state.as_ref().and_then(Entry::read);
         let cleared = entry.and_then(|it| it.to_record_with(clear_start_markers(&it.state()?)?));
         Self { state: cleared.or(self.state), ..self }
     }
 
     /// Returns whether no call can start the child, because it is paused or has ended.
-    pub(crate) fn is_paused_or_ended(&self) -> bool {
+    pub fn is_paused_or_ended(&self) -> bool {
         let value = self.spec.value.as_ref().filter(|_| is_runnable(&self.spec));
         let record = value.and_then(|it| SpecRecord::read(it).ok());
         record.is_none_or(|it| it.activation.suspension == Some(Suspension::Paused))
     }
 
     /// Returns whether the cluster has this child, with the saved state or a descendant of it.
-    pub(crate) fn is_continued(&self, stored: &Stored) -> bool {
+    pub fn is_continued(&self, stored: &Stored) -> bool {
         let is_continued = || {
             let saved = Entry::read(self.state.as_ref()?)?;
             let current = Entry::read(stored.state.as_ref()?)?;
@@ -251,7 +255,7 @@ impl SavedChild {
     }
 
     /// Returns whether another start has created the child without its saved state, although no stop has ended it.
-    pub(crate) fn is_created_anew(&self, stored: &Stored) -> bool {
+    pub fn is_created_anew(&self, stored: &Stored) -> bool {
         let saved = self.state.as_ref().and_then(Entry::read).filter(Entry::has_state);
         let current = stored.spec.as_ref().filter(|it| is_runnable(it));
         saved.zip(current).is_some_and(|(saved, current)| {
@@ -265,7 +269,7 @@ impl SavedChild {
 impl Inspect<'_> {
     /// Returns the mode that the cluster gives a new entity of `kind`, unless this member's `configure` names one. `own` is
     /// `None` if this member lacks the kind.
-    pub(crate) fn mode_of_kind(self, kind: &Kind, own: Option<EntityMode>) -> Option<Exclusivity> {
+    pub fn mode_of_kind(self, kind: &Kind, own: Option<EntityMode>) -> Option<Exclusivity> {
         let mut records = self.node().members.iter().filter_map(|it| it.record.as_deref());
         if let Some(runner) = records.find(|it| own.is_none() && it.entities.contains(kind)) {
             return runner.modes.get(kind).copied();
@@ -275,7 +279,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether a member has registered `kind`.
-    pub(crate) fn is_kind_offered(self, kind: &Kind) -> bool {
+    pub fn is_kind_offered(self, kind: &Kind) -> bool {
         self.node().members.iter().any(|it| it.offers(kind))
     }
 }

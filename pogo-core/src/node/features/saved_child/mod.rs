@@ -1,8 +1,6 @@
 //! One child in a snapshot, and the writes that restore it. The runtime and the simulator perform the I/O.
 
-#[cfg(feature = "runtime")]
 pub(in crate::node) mod dump_plan;
-#[cfg(feature = "runtime")]
 pub(in crate::node) mod entities;
 mod restore_plan;
 
@@ -25,9 +23,12 @@ use crate::{
 /// The records of one child, exactly as the backend stored them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedChild {
-    pub(crate) id: ChildId,
-    pub(crate) spec: Record,
-    pub(crate) state: Option<Record>,
+    /// The child's id.
+    pub id: ChildId,
+    /// The spec record.
+    pub spec: Record,
+    /// The state record, if it can affect a start.
+    pub state: Option<Record>,
 }
 
 impl SavedChild {
@@ -56,7 +57,8 @@ impl SavedChild {
     }
 }
 
-pub(crate) fn is_runnable(spec: &Record) -> bool {
+/// Returns whether a spec record describes a child that may still start.
+pub fn is_runnable(spec: &Record) -> bool {
     spec.value.is_some() && spec.stamp.stage == Stage::Live
 }
 

@@ -81,8 +81,7 @@ impl SavedChild {
     }
 
     /// Returns whether a later start has created another child with this id, which lacks the saved state.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn is_recreated(&self, stored: &Stored) -> bool {
+    pub fn is_recreated(&self, stored: &Stored) -> bool {
         let saved = self.state.as_ref().and_then(Entry::read).filter(Entry::has_state);
         // Only a stop or a start raises this clock value.
         let is_later =
@@ -94,6 +93,12 @@ impl SavedChild {
         let entry = stored.state.as_ref().and_then(Entry::read);
         let is_continued = entry.is_some_and(|it| it.history.contains(&saved.history));
         life_of(spec).excludes(saved.history.life) || (is_runnable(spec) && !is_continued)
+    }
+
+    /// Returns the name that the saved state has if a restore turns it into a fork.
+    pub fn fork_name(&self) -> Option<String> {
+        let entry = self.state.as_ref().and_then(Entry::read)?;
+        Some(entry.history.branch.to_string())
     }
 
     /// Merges the saved state into that of the child with the spec record `current`.

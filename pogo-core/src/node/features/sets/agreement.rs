@@ -8,13 +8,13 @@ use crate::id::{BootId, MemberName, SetName};
 
 /// How one member's list compares with those of the other members and with the stored one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Agreement {
+pub struct Agreement {
     /// The live members that declare another list, sorted by name.
-    pub(crate) dissenters: Vec<MemberName>,
+    pub dissenters: Vec<MemberName>,
     /// Whether this member's name sorts before theirs.
     pub(crate) is_first: bool,
     /// The revision of the stored list, and whether that is this member's list.
-    pub(crate) stored: Option<(u64, bool)>,
+    pub stored: Option<(u64, bool)>,
 }
 
 impl Stored<'_> {
@@ -48,7 +48,7 @@ impl Stored<'_> {
 
 /// What one member has done with its list.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// The revision under which it has applied the list in full.
     applied: Option<u64>,
     /// Whether another list has been declared since. Across a partition, both may have had the same revision.
@@ -57,7 +57,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Returns the revision under which to apply the list now, if any.
-    pub(crate) fn next_revision(&mut self, agreement: &Agreement) -> Option<u64> {
+    pub fn next_revision(&mut self, agreement: &Agreement) -> Option<u64> {
         let is_agreed = agreement.dissenters.is_empty();
         self.is_disputed |= !is_agreed;
         match agreement.stored {
@@ -72,7 +72,8 @@ impl Progress {
         }
     }
 
-    pub(crate) const fn applied(&mut self, revision: u64) {
+    /// Records that the list was applied with this revision.
+    pub const fn applied(&mut self, revision: u64) {
         *self = Self { applied: Some(revision), is_disputed: false };
     }
 }

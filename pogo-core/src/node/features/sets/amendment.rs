@@ -17,7 +17,7 @@ const LASTING: Duration = Duration::from_mins(5);
 
 /// The decision about a list that has conflicted with the stored list of its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The caller gets the conflict.
     Refuse,
     /// The list waits for these members, or for this member's own view if they include it.
@@ -53,7 +53,8 @@ impl fmt::Display for ListConflict {
 }
 
 impl Manifest {
-    pub(crate) fn id(&self) -> ListId {
+    /// Returns the revision and the digest, which identify the list.
+    pub fn id(&self) -> ListId {
         ListId { revision: self.revision, digest: self.digest() }
     }
 }

@@ -2,21 +2,18 @@
 //!
 //! The rules are in `design/algorithm/sets.md`.
 //!
-//! `runtime::operations::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
+//! `pogo_runtime::operations::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
 //! only compares lists with the cluster state that it is given.
 
-#[cfg(feature = "runtime")]
-pub(crate) mod agreement;
-#[cfg(feature = "runtime")]
-pub(crate) mod amendment;
+pub mod agreement;
+pub mod amendment;
 pub(in crate::node) mod own_lists;
 
-#[cfg(feature = "runtime")]
-pub(crate) mod plan;
+pub mod plan;
 
 use std::collections::BTreeMap;
 
-pub(crate) use crate::node::wire::manifest::Manifest;
+pub use crate::node::wire::manifest::Manifest;
 use crate::{
     id::{ChildId, SetName},
     node::{
@@ -32,18 +29,21 @@ use crate::{
 };
 
 /// What the id and kind of a poller add to the name of its set.
-pub(crate) const POLLER_SUFFIX: &str = ".list";
+pub const POLLER_SUFFIX: &str = ".list";
 
 /// The newest known manifest of each set, with the record that it was decoded from.
 pub(in crate::node) type Sets = BTreeMap<SetName, (Manifest, Record)>;
 
 /// The change that makes a child equal to its entry in a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
+    /// The child does not exist.
     Create,
+    /// The child has another spec.
     Replace,
     /// The spec is equal, but the record lacks the list's declaration.
     Adopt,
+    /// The child needs no change.
     Keep,
 }
 

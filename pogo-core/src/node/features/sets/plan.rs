@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{Action, Manifest, Stored};
-pub(crate) use crate::node::wire::{set_key, spec_key};
+pub use crate::node::wire::{set_key, spec_key};
 use crate::{
     id::{BootId, ChildId, SetName},
     membership::{Expect, Put},
@@ -24,26 +24,31 @@ use crate::{
 
 /// The plan for one spec of a list.
 #[derive(Debug)]
-pub(crate) struct Step {
-    pub(crate) spec: Arc<ChildSpec>,
-    pub(crate) action: Result<Action, StartChildError>,
+pub struct Step {
+    /// The listed spec.
+    pub spec: Arc<ChildSpec>,
+    /// The change to make, or the reason why the spec is refused.
+    pub action: Result<Action, StartChildError>,
     /// The child's stored spec.
-    pub(crate) previous: Option<Arc<ChildSpec>>,
+    pub previous: Option<Arc<ChildSpec>>,
     /// The set in which the child stays, if the list names none.
-    pub(crate) set: Option<SetName>,
-    pub(crate) is_finished: bool,
+    pub set: Option<SetName>,
+    /// Whether the child is a job that has finished.
+    pub is_finished: bool,
 }
 
 /// A child that a list removes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Removal {
-    pub(crate) id: ChildId,
-    pub(crate) is_finished: bool,
+pub struct Removal {
+    /// The child's id.
+    pub id: ChildId,
+    /// Whether the child is a job that has finished.
+    pub is_finished: bool,
 }
 
 impl Manifest {
     /// Summarizes a list, without pruning. The children in `keep` are listed without a spec.
-    pub(crate) fn new(revision: u64, specs: &[ChildSpec], keep: &[ChildId]) -> Self {
+    pub fn new(revision: u64, specs: &[ChildSpec], keep: &[ChildId]) -> Self {
         let kept = keep.iter().map(|id| (id_digest(id), [0; 8]));
         let mut entries: Vec<_> = specs.iter().map(entry).chain(kept).collect();
         entries.sort_unstable();
@@ -52,7 +57,7 @@ impl Manifest {
     }
 
     /// Returns a digest of the children, which does not depend on their order or on the revision.
-    pub(crate) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         let mut hasher = Xxh3Default::new();
         for (id, spec) in &self.entries {
             hasher.update(id);
@@ -62,20 +67,20 @@ impl Manifest {
     }
 
     /// Returns whether both manifests describe the same revision and children.
-    pub(crate) fn is_same_list(&self, other: &Self) -> bool {
+    pub fn is_same_list(&self, other: &Self) -> bool {
         self.revision == other.revision && self.entries == other.entries
     }
 
     /// Returns whether this list may be applied without replacing the manifest `stored`.
     ///
     /// The manifest must show whether the list is empty, because an empty one keeps the states of all removed children.
-    pub(crate) const fn may_extend(&self, stored: &Self) -> bool {
+    pub const fn may_extend(&self, stored: &Self) -> bool {
         !self.entries.is_empty() && !stored.entries.is_empty()
     }
 
     /// Returns the write that replaces the record `stored`. Manifests are ordered by revision, then
     /// by `prunes`, then by a write counter. The highest revision therefore wins on every backend.
-    pub(crate) fn to_put(&self, set: &SetName, stored: Option<Stamp>) -> Put {
+    pub fn to_put(&self, set: &SetName, stored: Option<Stamp>) -> Put {
         let first = u128::from(self.revision) << 33 | u128::from(self.prunes) << 32;
         let next = stored.map_or(0, |it| it.version.author.bits().saturating_add(1));
         // Encoding into memory cannot fail.

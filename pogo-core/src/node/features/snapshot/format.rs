@@ -17,13 +17,15 @@ use crate::{
     membership::TokenEpoch,
     node::wire::SpecRecord,
     record::Record,
-    store::encode,
+    stored::encode,
 };
 
-pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
-pub(crate) const VERSION: &[u8] = b"1\n";
+/// The first bytes of a snapshot file.
+pub const MAGIC: &[u8] = b"pogo snapshot ";
+/// The version of a file without rows. It follows [`MAGIC`].
+pub const VERSION: &[u8] = b"1\n";
 /// A file with rows has its own version, because a reader of version 1 would skip them silently.
-pub(crate) const VERSION_WITH_ROWS: &[u8] = b"2\n";
+pub const VERSION_WITH_ROWS: &[u8] = b"2\n";
 /// The reason of a file that does not record whether it is exact. A selection of such a file stores this text, so it must not change.
 const UNRECORDED: &str = "a member of 0.5.0 or earlier has saved it";
 
@@ -34,29 +36,44 @@ const UNRECORDED: &str = "a member of 0.5.0 or earlier has saved it";
 #[derive(Clone, PartialEq, Eq)]
 #[doc(alias = "backup")]
 pub struct ClusterSnapshot {
-    pub(crate) epoch: Option<TokenEpoch>,
-    pub(crate) running: usize,
-    pub(crate) cordons: Vec<(MemberName, Record)>,
+    /// The epoch of the fencing tokens, if there is one.
+    #[doc(hidden)]
+    pub epoch: Option<TokenEpoch>,
+    /// The number of children that had an instance.
+    #[doc(hidden)]
+    pub running: usize,
+    /// The record of each cordoned member name.
+    #[doc(hidden)]
+    pub cordons: Vec<(MemberName, Record)>,
     /// Sorted by id.
-    pub(crate) children: Vec<SavedChild>,
+    #[doc(hidden)]
+    pub children: Vec<SavedChild>,
     /// The manifest of each set that has a revision.
-    pub(crate) sets: Vec<(SetName, Record)>,
-    pub(crate) alarms: BTreeMap<ChildId, Record>,
+    #[doc(hidden)]
+    pub sets: Vec<(SetName, Record)>,
+    /// The alarms that are not part of their child's state.
+    #[doc(hidden)]
+    pub alarms: BTreeMap<ChildId, Record>,
     /// `None` in a file of 0.5.0 or earlier.
-    pub(crate) origin: Option<Origin>,
+    #[doc(hidden)]
+    pub origin: Option<Origin>,
     /// Only a snapshot with an origin can store it.
-    pub(crate) coverage: Coverage,
+    #[doc(hidden)]
+    pub coverage: Coverage,
     /// The number of children that had an unresolved fork, which the snapshot lacks. Only a snapshot with an origin can store it.
-    pub(crate) forked: usize,
+    #[doc(hidden)]
+    pub forked: usize,
     /// The sharded kinds that have rows.
-    pub(crate) homes: Vec<SavedHome>,
+    #[doc(hidden)]
+    pub homes: Vec<SavedHome>,
     /// Each chunk has consecutive [`SavedRow`]s, sorted by id.
-    pub(crate) rows: Vec<Bytes>,
+    #[doc(hidden)]
+    pub rows: Vec<Bytes>,
 }
 
 /// Whether a snapshot has all children of its scope.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Coverage {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Coverage {
     /// A file omits this value.
     #[default]
     Whole,
@@ -67,12 +84,12 @@ pub(crate) enum Coverage {
 }
 
 /// Where and how a snapshot was saved.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
     /// `None` in a simulated cluster.
-    pub(crate) scope: Option<String>,
+    pub scope: Option<String>,
     /// Why the records are not those of one instant, if there is a reason.
-    pub(crate) why_inexact: Option<String>,
+    pub why_inexact: Option<String>,
 }
 
 /// The number of items in a [`ClusterSnapshot`].
@@ -105,8 +122,8 @@ pub struct SnapshotSummary {
     pub during_restore: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-pub(crate) const fn is_zero(count: &usize) -> bool {
+/// Returns whether a report can omit this count.
+pub const fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
@@ -132,6 +149,22 @@ pub enum SnapshotFormatError {
 }
 
 impl ClusterSnapshot {
+    /// Checks the first bytes of a file, however few, so that a wrong file is refused before it is transferred.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotFormatError`] if no snapshot that this release can read begins with `start`.
+    pub fn check_header(start: &[u8]) -> Result<(), SnapshotFormatError> {
+        let agrees =
+            |expected: &[u8], found: &[u8]| expected.iter().zip(found).all(|(a, b)| a == b);
+        if !agrees(MAGIC, start) {
+            return Err(SnapshotFormatError::NotASnapshot);
+        }
+
+        let version = start.get(MAGIC.len()..).unwrap_or_default();
+        let is_known = agrees(VERSION, version) || agrees(VERSION_WITH_ROWS, version);
+        if is_known { Ok(()) } else { Err(SnapshotFormatError::UnknownVersion) }
+    }
+
     /// Encodes the snapshot in a versioned format with a checksum. It is not encrypted.
     pub fn to_bytes(&self) -> Vec<u8> {
         let Self { epoch, running, cordons, children, .. } = self;
@@ -144,7 +177,8 @@ impl ClusterSnapshot {
     }
 
     /// Encodes what precedes the first of these `chunks` of rows.
-    pub(crate) fn header(&self, chunks: usize) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn header(&self, chunks: usize) -> Vec<u8> {
         if chunks == 0 {
             return [MAGIC, VERSION].concat();
         }
@@ -152,7 +186,8 @@ impl ClusterSnapshot {
     }
 
     /// Encodes the parts that follow the children. A reader skips those that it does not know.
-    pub(crate) fn appendix(&self) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn appendix(&self) -> Vec<u8> {
         if let Some(origin) = &self.origin {
             let mut bytes = encode(&(&self.sets, &self.alarms, origin));
             if self.coverage != Coverage::Whole || self.forked > 0 {
@@ -250,7 +285,8 @@ impl ClusterSnapshot {
     }
 
     /// Like [`why_inexact`](Self::why_inexact), but `None` if the file does not record whether it is exact.
-    pub(crate) fn known_inexactness(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn known_inexactness(&self) -> Option<&str> {
         self.why_inexact().filter(|reason| *reason != UNRECORDED)
     }
 }
@@ -265,7 +301,8 @@ fn take_optional<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<Option<T>, Sna
     Ok(Some(part))
 }
 
-pub(crate) fn is_readable(child: &SavedChild) -> bool {
+/// Returns whether this release can decode the child's records.
+pub fn is_readable(child: &SavedChild) -> bool {
     let spec = child.spec.value.as_ref();
     let state = child.state.as_ref().and_then(|it| it.value.as_ref());
     spec.is_none_or(|it| SpecRecord::read(it).is_ok_and(|it| it.spec.id == child.id))

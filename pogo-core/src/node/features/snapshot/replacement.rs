@@ -22,11 +22,11 @@ use crate::{
 /// The highest rank that a clock can give a decision. It leaves room for further decisions after a wrong clock.
 const MAX_CLOCK_RANK: u32 = u32::MAX - (1 << 20);
 /// How long a replacement can keep its child paused.
-pub(crate) const HOLD_TIME: Duration = crate::node::features::holds::HOLD_TIME;
+pub const HOLD_TIME: Duration = crate::node::features::holds::HOLD_TIME;
 
 /// Where the new state of a child comes from.
 #[derive(Debug, Clone)]
-pub(crate) enum Source {
+pub enum Source {
     /// The fork with this name.
     Fork(String),
     /// The state record in a snapshot.
@@ -37,7 +37,7 @@ pub(crate) enum Source {
 
 /// A state that the child's kind must check, and may combine with the current one.
 #[derive(Debug, Clone)]
-pub(crate) enum NewState {
+pub enum NewState {
     /// A state that a child of this kind has stored.
     Stored(Bytes),
     /// The application's state as JSON.
@@ -46,28 +46,30 @@ pub(crate) enum NewState {
 
 /// What a replacement must know about its child.
 #[derive(Debug, Clone)]
-pub(crate) struct Subject {
-    pub(crate) kind: Kind,
+pub struct Subject {
+    /// The child's kind.
+    pub kind: Kind,
     /// Whether the child is an entity, or may be one of a kind that no live member runs.
-    pub(crate) is_entity: bool,
-    pub(crate) is_paused_by_client: bool,
+    pub is_entity: bool,
+    /// Whether a client has paused the child.
+    pub is_paused_by_client: bool,
     /// The replacement that holds the child.
-    pub(crate) held_by: Option<NonZeroU32>,
+    pub held_by: Option<NonZeroU32>,
     /// The number of members that must have its state, if the backend does not decide that itself.
-    pub(crate) quorum: Option<NonZeroU32>,
+    pub quorum: Option<NonZeroU32>,
     /// Whether a conditional write fences every instance.
-    pub(crate) has_central_store: bool,
+    pub has_central_store: bool,
     /// The quorum size that makes a read include every live member, if a plain read does not.
-    pub(crate) every_member: Option<NonZeroU32>,
+    pub every_member: Option<NonZeroU32>,
     /// Why a member that is not listed may run the child, if there is a reason.
-    pub(crate) obstacle: Option<Obstacle>,
+    pub obstacle: Option<Obstacle>,
     /// A member that has an instance of the child.
-    pub(crate) holder: Option<MemberName>,
+    pub holder: Option<MemberName>,
 }
 
 /// The reason why an instance may be running out of this member's sight.
 #[derive(Debug, Clone)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// The reason may end by itself.
     Transient(String),
     /// An operator must remove the reason.
@@ -76,7 +78,7 @@ pub(crate) enum Obstacle {
 
 impl Inspect<'_> {
     /// Returns `None` if the child does not exist or has ended.
-    pub(crate) fn subject(self, id: &ChildId) -> Option<Subject> {
+    pub fn subject(self, id: &ChildId) -> Option<Subject> {
         let node = self.node();
         let child = node.children.get(id)?;
         let (spec, _) = child.live_spec()?;
@@ -97,13 +99,13 @@ impl Inspect<'_> {
     }
 
     /// Returns whether the live peers have echoed every barrier of this member.
-    pub(crate) fn has_all_echoes(self) -> bool {
+    pub fn has_all_echoes(self) -> bool {
         self.node().disruptions.barrier.is_complete()
     }
 
     /// Returns the number of a hold after this process has requested `count` others. The random boot id makes it differ from
     /// those of other members.
-    pub(crate) fn hold_number(self, count: u64) -> NonZeroU32 {
+    pub fn hold_number(self, count: u64) -> NonZeroU32 {
         let number = self.node().boot.bits().wrapping_add(count.into()) % u128::from(u32::MAX);
         NonZeroU32::MIN.saturating_add(u32::try_from(number).unwrap_or_default())
     }
@@ -132,13 +134,13 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
 
 impl FoundStates {
     /// Returns whether an entity has written the current state. No live member needs to know its kind.
-    pub(crate) fn is_of_entity(&self) -> bool {
+    pub fn is_of_entity(&self) -> bool {
         let current = self.current.as_ref().filter(|it| it.kind == self.query.kind);
         current.and_then(Entry::state).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
     }
 
     /// Returns the name of the fork that would retain the current state, if there is a state.
-    pub(crate) fn name_of_current(&self) -> Option<String> {
+    pub fn name_of_current(&self) -> Option<String> {
         Some(self.current.as_ref().filter(|it| it.has_state())?.history.branch.to_string())
     }
 
@@ -148,7 +150,7 @@ impl FoundStates {
     ///
     /// # Errors
     /// Returns the reason if the replacement is not possible.
-    pub(crate) fn replace(
+    pub fn replace(
         &self,
         source: &Source,
         is_entity: bool,

@@ -17,19 +17,20 @@ use crate::{
 
 /// A sharded kind in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SavedHome {
-    pub(crate) kind: Kind,
+pub struct SavedHome {
+    /// The kind.
+    pub kind: Kind,
     /// The number of its rows in the snapshot.
-    pub(crate) rows: usize,
+    pub rows: usize,
     /// The time of the save. It dates the records of an entity that is restored as a child.
-    pub(crate) saved_at: WallTime,
+    pub saved_at: WallTime,
     /// The spec record of one shard, which has the kind's placement.
-    pub(crate) shard: Option<Record>,
+    pub shard: Option<Record>,
 }
 
 impl SavedHome {
     /// Returns the spec that an entity of this kind would have as a child.
-    pub(crate) fn spec_of(&self, id: ChildId) -> ChildSpec {
+    pub fn spec_of(&self, id: ChildId) -> ChildSpec {
         let mut spec =
             ChildSpec::of_kind(id, self.kind.clone(), Args::from_value(&serde_json::Value::Null));
         if let Some(shard) = self.shard.as_ref().and_then(live_spec) {
@@ -42,20 +43,26 @@ impl SavedHome {
 
 /// One sharded entity. A snapshot lacks its failures, quarantine and forks, as it does those of a child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SavedRow {
-    pub(crate) id: ChildId,
-    pub(crate) checkpoint: Bytes,
+pub struct SavedRow {
+    /// The entity's id.
+    pub id: ChildId,
+    /// The stored checkpoint.
+    pub checkpoint: Bytes,
     /// When the entity must run without a request.
-    pub(crate) alarm: Option<WallTime>,
-    pub(crate) is_paused: bool,
+    pub alarm: Option<WallTime>,
+    /// Whether the entity is paused.
+    pub is_paused: bool,
 }
 
 impl SavedRow {
     /// A chunk ends with the row with which it reaches this size. That is part of the file format.
-    pub(crate) const CHUNK_BYTES: usize = 128 << 10;
+    pub const CHUNK_BYTES: usize = 128 << 10;
 
     /// Decodes a chunk. Each row comes with its position in it.
-    pub(crate) fn split(chunk: &[u8]) -> Result<Vec<(Self, Range<usize>)>, SnapshotFormatError> {
+    ///
+    /// # Errors
+    /// Fails if the chunk is damaged.
+    pub fn split(chunk: &[u8]) -> Result<Vec<(Self, Range<usize>)>, SnapshotFormatError> {
         let mut rows = Vec::new();
         let mut rest = chunk;
 
@@ -75,12 +82,12 @@ impl SavedRow {
     }
 
     /// Returns the name of the entity's kind.
-    pub(crate) fn kind(&self) -> &str {
+    pub fn kind(&self) -> &str {
         self.id.as_str().split_once('/').map_or("", |(kind, _)| kind)
     }
 
     /// Returns `None` if the child has ended or has no checkpoint.
-    pub(crate) fn of_child(child: &SavedChild) -> Option<Self> {
+    pub fn of_child(child: &SavedChild) -> Option<Self> {
         let entry = Entry::read(child.state.as_ref()?)?;
         Some(Self {
             id: child.id.clone(),
@@ -91,7 +98,7 @@ impl SavedRow {
     }
 
     /// Returns the entity as an idle or paused child. The records depend only on the arguments, so a restore can be repeated.
-    pub(crate) fn to_child(&self, spec: ChildSpec, saved_at: WallTime) -> Option<SavedChild> {
+    pub fn to_child(&self, spec: ChildSpec, saved_at: WallTime) -> Option<SavedChild> {
         let mut value = SpecRecord::of_a_new_child(Arc::new(spec));
         value.activation.is_on_demand = true;
         value.activation.state = Some(StateSequence::new(1));
@@ -105,7 +112,7 @@ impl SavedRow {
     }
 
     /// Returns the child whose `spec` record [`to_child`](Self::to_child) has built earlier.
-    pub(crate) fn with_spec(&self, spec: Record) -> Option<SavedChild> {
+    pub fn with_spec(&self, spec: Record) -> Option<SavedChild> {
         let kind = live_spec(&spec)?.kind.clone();
         let life = Life { after: None, at: SpecPosition::of(spec.stamp.version) };
 

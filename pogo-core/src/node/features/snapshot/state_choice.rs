@@ -30,6 +30,19 @@ pub struct ChildState {
     pub forks: Vec<StateVersion>,
 }
 
+impl ChildState {
+    /// Creates the value from its fields.
+    #[doc(hidden)]
+    pub const fn new(
+        id: ChildId,
+        current: Option<StateVersion>,
+        is_missing: bool,
+        forks: Vec<StateVersion>,
+    ) -> Self {
+        Self { id, current, is_missing, forks }
+    }
+}
+
 /// One checkpoint or handover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -44,6 +57,19 @@ pub struct StateVersion {
     pub state: Box<RawValue>,
 }
 
+impl StateVersion {
+    /// Creates the value from its fields.
+    #[doc(hidden)]
+    pub const fn new(
+        name: String,
+        checkpoints: u64,
+        retained_at_ms: Option<u64>,
+        state: Box<RawValue>,
+    ) -> Self {
+        Self { name, checkpoints, retained_at_ms, state }
+    }
+}
+
 /// The state with which a child continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -51,7 +77,7 @@ pub enum StateChoice {
     /// The current state. This deletes the forks.
     Current,
     /// The fork with this [name](StateVersion::name). It replaces the current state, which becomes a fork, as in
-    /// [`set_state`](crate::runtime::Supervisor::set_state).
+    /// `Supervisor::set_state`.
     Fork(String),
     /// No state. This is possible only if the checkpoint is missing.
     Empty,
@@ -70,7 +96,7 @@ impl From<&str> for StateChoice {
 
 /// What a member knows about a child whose states are about to be read.
 #[derive(Debug, Clone)]
-pub(crate) struct StateQuery {
+pub struct StateQuery {
     pub(super) id: ChildId,
     pub(super) kind: Kind,
     pub(super) life: Life,
@@ -89,7 +115,7 @@ pub(crate) struct StateQuery {
 
 /// The records that a [`StateQuery`] has found.
 #[derive(Debug)]
-pub(crate) struct FoundStates {
+pub struct FoundStates {
     pub(super) query: StateQuery,
     pub(super) stored: Option<Stamp>,
     pub(super) current: Option<Entry>,
@@ -98,7 +124,7 @@ pub(crate) struct FoundStates {
 
 impl Inspect<'_> {
     /// Like [`state_query`](Self::state_query), but only for a child that would wait for a checkpoint that is lost.
-    pub(crate) fn rollback_query(self, id: &ChildId) -> Option<StateQuery> {
+    pub fn rollback_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;
         let setting = self.node().config.on_missing_state(child.live_spec()?.0, self.has_store());
         // Only the members that run an entity know whether it waits.
@@ -109,13 +135,13 @@ impl Inspect<'_> {
     }
 
     /// Returns the size of the child's stored state, or `None` if the child exists and this member knows no size for it.
-    pub(crate) fn state_bytes(self, id: &ChildId) -> Option<usize> {
+    pub fn state_bytes(self, id: &ChildId) -> Option<usize> {
         let Some(child) = self.node().children.get(id) else { return Some(0) };
         Some(child.stored().stored_bytes()).filter(|bytes| *bytes > 0)
     }
 
     /// Returns `None` if the child does not exist or has ended.
-    pub(crate) fn state_query(self, id: &ChildId) -> Option<StateQuery> {
+    pub fn state_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;
         let kind = child.live_spec()?.0.kind.clone();
         let is_lost = child.stored().replica().is_some_and(|it| it.is_lost(child.life(), &kind))
@@ -144,13 +170,14 @@ impl Inspect<'_> {
 }
 
 impl StateQuery {
-    pub(crate) fn keys(&self) -> Vec<Key> {
+    /// Returns the keys to read: that of the current state, and then those of the forks.
+    pub fn keys(&self) -> Vec<Key> {
         let forks = self.forks.iter().map(|branch| fork_key(&self.id, *branch));
         std::iter::once(state_key(&self.id)).chain(forks).collect()
     }
 
     /// Decodes the records at [`keys`](Self::keys).
-    pub(crate) fn found(self, records: Vec<Option<Record>>) -> FoundStates {
+    pub fn found(self, records: Vec<Option<Record>>) -> FoundStates {
         let mut records = records.into_iter();
         let stored = records.next().flatten();
         let current = stored.as_ref().and_then(Entry::read);
@@ -162,7 +189,8 @@ impl StateQuery {
 }
 
 impl FoundStates {
-    pub(crate) fn describe(&self) -> ChildState {
+    /// Describes the current state and the forks for an operator.
+    pub fn describe(&self) -> ChildState {
         let forks = self.forks.iter().filter_map(|(record, entry)| {
             let retained_at_ms = Some(Delivery::written_at(record.stamp));
             Some(StateVersion { retained_at_ms, ..version_of(entry)? })
@@ -191,7 +219,7 @@ impl FoundStates {
     }
 
     /// Returns the write that lets a waiting child continue from the stored checkpoint, if a newer one was lost.
-    pub(crate) fn accept_rollback(&self) -> Option<Put> {
+    pub fn accept_rollback(&self) -> Option<Put> {
         let current =
             self.current.as_ref().filter(|entry| entry.has_state() && self.is_behind())?;
         let record = history::accept(current, self.query.boot, self.query.announced)?;
@@ -202,7 +230,7 @@ impl FoundStates {
     ///
     /// # Errors
     /// Returns the reason if that is not possible.
-    pub(crate) fn keep_current(&self, now: WallTime) -> Result<Vec<Put>, String> {
+    pub fn keep_current(&self, now: WallTime) -> Result<Vec<Put>, String> {
         if self.is_missing() {
             return Err(
                 "its checkpoint is missing; restore a snapshot, or choose a fork or `empty`"
@@ -217,7 +245,7 @@ impl FoundStates {
     ///
     /// # Errors
     /// Returns the reason if that is not possible.
-    pub(crate) fn start_empty(&self, now: WallTime) -> Result<Vec<Put>, String> {
+    pub fn start_empty(&self, now: WallTime) -> Result<Vec<Put>, String> {
         if !self.is_missing() {
             let reason = if self.is_behind() {
                 "an older checkpoint remains; choose `current` to continue from it"

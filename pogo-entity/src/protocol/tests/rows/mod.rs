@@ -1,6 +1,6 @@
 //! The row protocol, which stores an entity as one row that any number of runs may load.
 //!
-//! `pogo-core/src/host` implements it (R44). The channels, inboxes and tickets in this model are the product's own.
+//! `pogo-runtime/src/host` implements it (R44). The channels, inboxes and tickets in this model are the product's own.
 //!
 //! # Protocol
 //!

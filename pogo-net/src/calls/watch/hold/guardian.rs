@@ -3,8 +3,8 @@
 use std::{io, sync::Arc};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_backend::guardian::{Guardian, trusts_counters};
 use pogo_core::{
-    guardian::{Guardian, trusts_counters},
     membership::{ExpelOutcome, Incoming, MembershipError, Stream},
     mutant::is_mutated,
 };

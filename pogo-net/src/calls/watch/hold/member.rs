@@ -7,10 +7,12 @@ use futures_util::{
     future::BoxFuture,
     stream::{FuturesUnordered, unfold},
 };
-use pogo_core::{
+use pogo_backend::{
     guardian::{Holder, Ping, Write},
-    membership::{MembershipError, Stream},
     store::lock,
+};
+use pogo_core::{
+    membership::{MembershipError, Stream},
     time::Timestamp,
 };
 use tokio::{

@@ -1,4 +1,4 @@
-//! Runs the protocol of `failover=F` on the call port (R50). [`pogo_core::guardian`] makes its decisions.
+//! Runs the protocol of `failover=F` on the call port (R50). [`pogo_backend::guardian`] makes its decisions.
 //!
 //! A member with `failover` [finds a guardian](search) and [renews its hold](member). Every member on the ring
 //! [guards](guardian) those that ask it. Both tasks run on the runtime of the join, which is not the application's.
@@ -16,13 +16,13 @@ use std::{
 };
 
 use async_trait::async_trait;
+use pogo_backend::store::lock;
 use pogo_core::{
     id::MemberId,
     membership::{
         ExpelOutcome, Join, MembershipError, Role, Session,
         holds::{HoldDeadline, HoldStatus, Holds},
     },
-    store::lock,
     time::{Clock, Timestamp},
 };
 use tokio::time::sleep;

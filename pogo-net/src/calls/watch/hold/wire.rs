@@ -10,11 +10,11 @@
 
 use std::{io, time::Duration};
 
-use pogo_core::{
+use pogo_backend::{
     guardian::Ping,
-    id::MemberId,
     store::{decode, encode},
 };
+use pogo_core::id::MemberId;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

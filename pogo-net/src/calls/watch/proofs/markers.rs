@@ -6,7 +6,8 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use pogo_core::{id::BootId, store::lock};
+use pogo_backend::store::lock;
+use pogo_core::id::BootId;
 
 use crate::{
     calls::{LOG, watch::view::SharedView},

@@ -1,9 +1,7 @@
 use std::time::Duration;
 
-use pogo_core::{
-    membership::{DownReason, Event, Health},
-    store::lock,
-};
+use pogo_backend::store::lock;
+use pogo_core::membership::{DownReason, Event, Health};
 use tokio::time::Instant;
 
 use super::{Ring, TTL, id, pass};

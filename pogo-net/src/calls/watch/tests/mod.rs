@@ -14,6 +14,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use pogo_backend::store::{FeedItem, Sender, channel, lock};
 use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName},
     membership::{
@@ -21,7 +22,6 @@ use pogo_core::{
         MemberMetadata, MemberStatus, MembershipError, OwnedUpdate, Presence,
     },
     record::Key,
-    store::{FeedItem, Sender, channel, lock},
     time::Timestamp,
 };
 use tokio::time::timeout;

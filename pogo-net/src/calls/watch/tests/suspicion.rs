@@ -1,9 +1,7 @@
 use std::{cell::Cell, future::ready, io::ErrorKind, time::Duration};
 
-use pogo_core::{
-    membership::{DownReason, Event, Symptom},
-    store::lock,
-};
+use pogo_backend::store::lock;
+use pogo_core::membership::{DownReason, Event, Symptom};
 use tokio::time::Instant;
 
 use super::{Ring, TTL, id, pass};

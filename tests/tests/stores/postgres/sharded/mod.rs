@@ -14,7 +14,7 @@ use pogo::{
     entity::Context,
     snapshot::{RestoreOptions, SnapshotFile},
 };
-use pogo_core::runtime::internal;
+use pogo_runtime::internal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

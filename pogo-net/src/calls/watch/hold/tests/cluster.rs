@@ -11,6 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::OptionFuture;
+use pogo_backend::store::lock;
 use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName},
     membership::{
@@ -19,7 +20,6 @@ use pogo_core::{
         holds::{HoldDeadline, Holds},
     },
     record::Key,
-    store::lock,
     time::{Clock, Now, Timestamp},
 };
 use tokio::{

@@ -1,9 +1,0 @@
-//! Reads and edits the rows of sharded entities (R48). Any member can do it, because the row alone decides.
-//!
-//! The methods for children choose the home, and come here for a row. Commands and routes therefore have one path.
-
-pub(in crate::runtime) mod checkpoint;
-pub(super) mod commands;
-pub(in crate::runtime) mod edits;
-pub(in crate::runtime) mod forks;
-pub(in crate::runtime) mod listing;
