@@ -69,6 +69,13 @@ impl Page {
 
     /// Sends a protocol command and waits for its result.
     fn call(&mut self, method: &str, params: &Value) -> Value {
+        let answer = self.send(method, params);
+        assert!(answer["error"].is_null(), "{method}: {answer}");
+        answer["result"].clone()
+    }
+
+    /// Sends a protocol command, and returns its response, which may be an error.
+    fn send(&mut self, method: &str, params: &Value) -> Value {
         self.last += 1;
         let mut command = json!({"id": self.last, "method": method, "params": params});
         if let Some(session) = &self.session {
@@ -82,25 +89,35 @@ impl Page {
             assert_eq!(answer.pop(), Some(0), "the browser has exited");
             let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == self.last {
-                assert!(answer["error"].is_null(), "{method}: {answer}");
-                return answer["result"].clone();
+                return answer;
             }
         }
     }
 
     /// Evaluates a JavaScript expression in the page.
     pub(crate) fn value(&mut self, expression: &str) -> Value {
+        self.value_unless_navigated(expression).expect("the page has navigated or closed")
+    }
+
+    /// Returns `None` if a navigation, such as a reload, has interrupted the evaluation.
+    fn value_unless_navigated(&mut self, expression: &str) -> Option<Value> {
         let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let result = self.call("Runtime.evaluate", &params);
-        assert!(result["exceptionDetails"].is_null(), "{expression}: {result}");
-        result["result"]["value"].clone()
+        let answer = self.send("Runtime.evaluate", &params);
+        if answer["error"]["message"] == "Inspected target navigated or closed" {
+            return None;
+        }
+
+        let result = &answer["result"];
+        let has_failed = !answer["error"].is_null() || !result["exceptionDetails"].is_null();
+        assert!(!has_failed, "{expression}: {answer}");
+        Some(result["result"]["value"].clone())
     }
 
     /// Waits until an expression is true, and returns its value.
     pub(crate) fn wait(&mut self, expression: &str) -> Value {
         let since = Instant::now();
         loop {
-            let value = self.value(expression);
+            let value = self.value_unless_navigated(expression).unwrap_or_default();
             if !value.is_null() && value != json!(false) && value != json!("") {
                 return value;
             }

@@ -65,7 +65,12 @@ async fn log_has_each_event_once() {
     new.logs("took over a job job=report").await;
 
     old.has_logged_once(&["a member joined", "hands its work over", "handing over a job"]);
-    new.has_logged_once(&["this member joined", "a member left", "took over a job", "downtime_ms"]);
+    new.has_logged_once(&[
+        "this member joined the cluster",
+        "a member left",
+        "took over a job",
+        "downtime_ms",
+    ]);
 
     // The member that runs the job crashes. Placement keeps the job there, although another member has joined.
     let spare = Member::start(&server, "spare").await;
