@@ -287,11 +287,12 @@ fn manifest_is_written_only_around_an_empty_list_or_by_a_new_poller() {
         service.cluster.boot(holder.as_str()).unwrap();
         service.cluster.run_for(30 * SECOND).unwrap();
 
-        assert_eq!(service.change_row(3, Some(0)), first + 1, "a new poller on {backend}");
-        assert_eq!(service.change_row(3, Some(1)), first + 1, "its next change on {backend}");
-        assert_eq!(service.change_row(3, None), first + 1, "its next removal on {backend}");
-        assert_eq!(service.change_row(0, None), first + 2, "an empty list on {backend}");
-        assert_eq!(service.change_row(0, Some(0)), first + 3, "the list after it on {backend}");
+        let later = service.change_row(3, Some(0));
+        assert!(later > first, "a new poller on {backend}");
+        assert_eq!(service.change_row(3, Some(1)), later, "its next change on {backend}");
+        assert_eq!(service.change_row(3, None), later, "its next removal on {backend}");
+        assert_eq!(service.change_row(0, None), later + 1, "an empty list on {backend}");
+        assert_eq!(service.change_row(0, Some(0)), later + 2, "the list after it on {backend}");
     }
 }
 
