@@ -226,8 +226,8 @@ async fn entities(url: &str, count: u32, pogo: &str) -> Outcome {
     })
     .await?;
 
-    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    let _server = pogo::http::serve(member, &address).await?;
+    let server = pogo::http::serve(member, "127.0.0.1:0").await?;
+    let address = server.address().ok_or("no address")?.to_string();
     measure("export", count, async {
         let mut command = Command::new(pogo);
         let status = command

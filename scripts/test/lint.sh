@@ -88,8 +88,8 @@ stage_rules() {
         '\b(node|runtime|world|oracle|observation|observed_state|trace_event)::' 'pogo-sim/src/promise/*.rs'
 
     # The excluded files sleep in virtual time, except for the benchmark of overload and the cart's effect, which sleep as their work.
-    # The benchmark of failovers sleeps for its warm-up and between its writes.
-    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/failover|kit/on_demand|facade/workers|customers|tenants/tests|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    # The benchmark of failovers sleeps for its warm-up and between its writes. That of costs measures idle members.
+    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|benches/(costs|failover)|kit/on_demand|facade/workers|customers|tenants/tests|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 
