@@ -22,7 +22,7 @@ from pathlib import Path
 from kill_bench import Servers, start_servers
 
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
-GOSSIP = "gossip://127.0.0.1:0?quorum=2&preset=lan&accept_loss=yes"
+GOSSIP = "gossip://127.0.0.1:0?quorum=2&preset=lan"
 # 0.8.0 needs all of these parameters.
 PARAMETERS = "new=yes&lossless=yes&calls=127.0.0.1:0"
 PARTS = ["rows", "drain", "cron", "idle", "entities", "sharded", "rates", "failover"]
@@ -79,7 +79,10 @@ class Build:
     def workload(self, url: str, name: str, count: int, meters: list[str]) -> Results:
         """Runs a workload of `costs`, and yields the use of `meters` for one operation of each phase."""
         command = [f"{self.directory}/costs", url, name, str(count), f"{self.directory}/pogo"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+        # These members have no disks, and 0.8.0 refuses the waiver in a URL.
+        environment = os.environ | ({"POGO_ACCEPT_LOSS": "yes"} if url == GOSSIP else {})
+
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as program:
             assert program.stdin and program.stdout
 
             for line in program.stdout:
