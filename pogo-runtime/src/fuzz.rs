@@ -19,8 +19,11 @@ fn compare_codecs(bytes: &[u8]) {
     let whole = ClusterSnapshot::from_bytes(bytes);
     let file = SnapshotFile::open(Cursor::new(bytes));
     assert_eq!(whole.is_ok(), file.is_ok(), "{whole:?}, but {file:?}");
-    let (Ok(whole), Ok(mut file)) = (whole, file) else { return };
+
+    let Ok(whole) = whole else { return };
+    let Ok(mut file) = file else { return };
     assert_eq!(whole.summary(), file.summary());
+
     let mut written = Vec::new();
     assert!(file.write_to(&mut written).is_ok(), "a verified file cannot be read again");
     assert_eq!(written, whole.to_bytes());

@@ -326,7 +326,7 @@ impl Node {
         // The seed index after the bootstrap peers represents mDNS.
         let is_discovered = dial.saved.is_none()
             && matches!(dial.target, Some(Target::Seed(seed)) if seed >= self.bootstrap.len());
-        if let (DialError::Rejected(why), true) = (&error, is_discovered) {
+        if is_discovered && let DialError::Rejected(why) = &error {
             // Other clusters may share the local network, and must not make this join fail.
             tracing::warn!(target: LOG, %why, "ignoring a peer found by mDNS: the handshake was rejected");
             dial.is_self = true;

@@ -205,7 +205,7 @@ impl Poller {
             keep,
         };
 
-        // Applying a list reads all of its records from a store, which is too costly for every poll.
+        // Most polls find no change, and should cost the backend nothing.
         if progress.applied.as_ref() == Some(&ours) {
             let specs = specs.clone();
             let options = options.clone();
