@@ -8,6 +8,7 @@ use crate::imports::{imports, paths_in, root};
 const LAYERS: &[&[&str]] = &[
     &["wire"],
     &["cluster"],
+    &["failures::attribution"],
     &["takeover"],
     &["register"],
     &["send_queue"],

@@ -23,6 +23,7 @@ mod cluster;
 mod decision;
 mod dispatch;
 mod disruption;
+pub mod failures;
 mod garbage_collection;
 mod invariants;
 mod register;
@@ -53,6 +54,7 @@ pub use self::{
     config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
+    failures::CrashSuspects,
     features::signals::Signal,
     input::{Contact, ExitReason, Input, Reading, RunEnd, StateUsage},
     inspect::{
@@ -68,14 +70,14 @@ pub use self::{
     },
     requests::Inspect,
     takeover::{grace, is_long_enough_a_lease, lease_margin},
-    updates::CrashSuspects,
 };
 use self::{
     child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
     decision::{Gates, Moves, Replacements, StartLimits},
     disruption::Disruptions,
-    features::{balance::Balancer, idle_state, rollout, sets},
+    failures::{MemberFailures, rollout},
+    features::{balance::Balancer, idle_state, sets},
     garbage_collection::Collector,
     requests::{Departure, Requests},
     send_queue::SendQueue,
@@ -83,7 +85,6 @@ use self::{
     table::{Children, ForkTable},
     takeover::Takeover,
     timers::{Timer, Timers},
-    updates::MemberFailures,
 };
 pub use self::{
     config::EntityMode,

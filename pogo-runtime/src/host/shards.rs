@@ -10,7 +10,7 @@ use pogo_core::{
     id::{ChildId, Kind, RunId},
     node::{
         ExitReason, Input, Output, RunEnd, StartChild, StopReason,
-        features::rollout::condition::LARGE_STATE_REASON,
+        failures::rollout::condition::LARGE_STATE_REASON,
     },
     shard::ShardArgs,
     spec::{ChildSpec, Shutdown},

@@ -16,7 +16,7 @@ pub mod entity_metrics {
         totals::LARGE_STATE_BYTES,
         turn::{HandlerIndex, TurnOutcome, TurnTime},
     };
-    pub use pogo_core::node::features::rollout::condition::LARGE_STATE_REASON;
+    pub use pogo_core::node::failures::rollout::condition::LARGE_STATE_REASON;
 }
 
 /// Decides which children are internal.
@@ -104,9 +104,9 @@ pub use super::{
     },
     simulation::child_runner::entity_modes,
 };
-pub use pogo_core::node::features::{
-    rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
-    sets::amendment::ListConflict,
+pub use pogo_core::node::{
+    failures::rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
+    features::sets::amendment::ListConflict,
 };
 
 /// Runs `read` on the driver thread, between two inputs of the node. It must not block or panic.

@@ -4,16 +4,13 @@
 
 mod allow_list;
 mod compatibility;
-mod crash_attribution;
 mod eligible_members;
 mod members;
 mod session;
-pub(in crate::node) mod suspicion;
 
 pub use self::allow_list::{AllowList, AllowListError};
 pub(in crate::node) use self::{
     compatibility::FEATURES,
-    crash_attribution::{Crashes, MAX_EXTRA_DELAYS},
     eligible_members::{PoolId, Pools},
     members::{Member, Members, ViewChange},
     session::{Leaving, Session, SessionState},

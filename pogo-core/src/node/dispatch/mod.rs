@@ -6,7 +6,7 @@ mod takeover;
 use super::{
     Event, Node, RunEnd,
     child::{ChildView, Effect, MemberFacts, run},
-    features::rollout,
+    failures::rollout,
     takeover::Event::{RunEnded, RunStarted},
     timers::Timer,
     wire::state_key,

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `balance`, `balancing` | The load bound, groups and preferences (R21) |
 //! | `sets` | Declared sets (R33, R34) |
-//! | `rollout` | The gate for broken releases (R31) |
 //! | `singletons`, `entities`, `mode_changes` | The mode of singletons and entities (R25, R38, R39) |
 //! | `idle_state`, `rollbacks`, `holds` | Idle, lost and replaced states (R32, R9, R41) |
 //! | `snapshot`, `saved_child`, `recovery` | Backups and restores |
@@ -18,7 +17,6 @@ pub(super) mod idle_state;
 pub mod mode_changes;
 pub(super) mod recovery;
 mod rollbacks;
-pub mod rollout;
 pub(super) mod saved_child;
 pub mod sets;
 pub(super) mod signals;

@@ -8,7 +8,7 @@ use crate::{
         Event, Node,
         child::{Child, run},
         cluster::{Member, ViewChange},
-        features::rollout,
+        failures::rollout,
         takeover,
         wire::ViewRecord,
     },
@@ -211,7 +211,7 @@ impl Node {
     }
 
     /// Delays starts until every peer has seen the records that this member has published (R6).
-    pub(super) fn await_agreement(&mut self) {
+    pub(in crate::node) fn await_agreement(&mut self) {
         self.begin_settling(Role::Voter);
         self.raise_view_barrier();
     }

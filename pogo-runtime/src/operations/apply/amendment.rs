@@ -7,9 +7,9 @@ use pogo_core::{
     id::SetName,
     invisible::Escaped,
     membership::Backoff,
-    node::features::{
-        rollout::TrialStage,
-        sets::{Manifest, amendment::Verdict},
+    node::{
+        failures::rollout::TrialStage,
+        features::sets::{Manifest, amendment::Verdict},
     },
     spec::ChildSpec,
 };

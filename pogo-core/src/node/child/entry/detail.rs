@@ -11,7 +11,7 @@ use crate::{
             state::{AlarmTracker, StoredState},
             stop::{Claim, Gate},
         },
-        cluster::Crashes,
+        failures::attribution::Crashes,
     },
     spec::ChildSpec,
     time::{Timestamp, WallTime},

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Child, StartHold};
 use crate::{
     id::BootId,
-    node::{child::FailureHistory, cluster::Crashes},
+    node::{child::FailureHistory, failures::attribution::Crashes},
     spec::ChildSpec,
     time::WallTime,
 };

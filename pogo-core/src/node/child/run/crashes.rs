@@ -9,7 +9,7 @@ use crate::{
     node::{
         Output,
         child::{ChildView, Effect, state},
-        cluster::MAX_EXTRA_DELAYS,
+        failures::attribution::MAX_EXTRA_DELAYS,
         wire::Measure,
     },
     shard,

@@ -11,7 +11,7 @@ use crate::{
     node::{
         Event, Inspect, Node,
         child::{Child, RemoteReport, run, state},
-        cluster::suspicion::{self, LONGEST_RUN, Suspect},
+        failures::attribution::suspicion::{self, LONGEST_RUN, Suspect},
         wire::Suspicion,
     },
     record::Version,
@@ -61,15 +61,15 @@ impl fmt::Display for CrashSuspects {
 
 /// The latest crash that this member has observed.
 #[derive(Debug, Clone)]
-pub(super) struct LastCrash {
-    pub(super) member: MemberId,
+pub(in crate::node) struct LastCrash {
+    pub(in crate::node) member: MemberId,
     /// The children that were running there, in order.
     children: Vec<ChildId>,
 }
 
 impl Node {
     /// Narrows the suspects to the children of `member`, which has crashed. Its reports must still be listed.
-    pub(super) fn narrow_suspects(&mut self, member: &MemberId) {
+    pub(in crate::node) fn narrow_suspects(&mut self, member: &MemberId) {
         let previous = self.failures.last_crash.take();
         let mut running = Vec::new();
         let mut suspects = Vec::new();

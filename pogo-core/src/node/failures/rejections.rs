@@ -49,7 +49,12 @@ impl Node {
     }
 
     /// Sets or removes a member's rejection, and recomputes the child's owner.
-    pub(super) fn set_rejection(&mut self, id: &ChildId, by: BootId, reason: Option<String>) {
+    pub(in crate::node) fn set_rejection(
+        &mut self,
+        id: &ChildId,
+        by: BootId,
+        reason: Option<String>,
+    ) {
         if let Some(member) = self.members.get_mut(by) {
             if reason.is_some() {
                 member.rejected.insert(id.clone());
@@ -72,7 +77,7 @@ impl Node {
     }
 
     /// Removes a live member's rejections that are absent from a snapshot.
-    pub(super) fn sweep_rejections(&mut self, boot: BootId, gone: &Gone) {
+    pub(in crate::node) fn sweep_rejections(&mut self, boot: BootId, gone: &Gone) {
         for id in self.members.get(boot).map_or_default(|it| it.rejected.clone()) {
             if gone.owned(boot, &OwnedKey::Rejection(id.clone()).to_key()) {
                 self.set_rejection(&id, boot, None);

@@ -37,7 +37,7 @@ struct Series {
 }
 
 impl CrashHistory {
-    pub(super) fn add(&mut self, member: &MemberId, now: Timestamp) {
+    pub(in crate::node) fn add(&mut self, member: &MemberId, now: Timestamp) {
         let series = self.0.entry(member.name.clone()).or_default();
         series.boots.retain(|boot| *boot != member.boot);
         if series.boots.len() >= LOOP_CRASHES + PROBATION_SECONDS.len() {
@@ -48,7 +48,7 @@ impl CrashHistory {
     }
 
     /// Counts an eviction instead of a crash, because the process turned out to be alive.
-    pub(super) fn retract(&mut self, member: &MemberId) {
+    pub(in crate::node) fn retract(&mut self, member: &MemberId) {
         if let Some(series) = self.0.get_mut(&member.name)
             && series.boots.contains(&member.boot)
         {
@@ -57,7 +57,7 @@ impl CrashHistory {
         }
     }
 
-    pub(super) fn clear(&mut self, name: &MemberName) {
+    pub(in crate::node) fn clear(&mut self, name: &MemberName) {
         self.0.remove(name);
     }
 
@@ -112,7 +112,7 @@ impl Probation {
         matches!(self.state, State::AfterStalls { .. })
     }
 
-    pub(super) fn awaits_views(&self) -> bool {
+    pub(in crate::node) fn awaits_views(&self) -> bool {
         self.state == State::AfterStalls { is_known: false }
     }
 
@@ -123,14 +123,14 @@ impl Probation {
     }
 
     /// Waits for equal views again. A peer that returns from a partition may have missed the announcement.
-    pub(super) const fn on_peer_added(&mut self) {
+    pub(in crate::node) const fn on_peer_added(&mut self) {
         if let State::AfterStalls { is_known } = &mut self.state {
             *is_known = false;
         }
     }
 
     /// Ends a running probation at an operator's request.
-    pub(super) const fn lift(&mut self) {
+    pub(in crate::node) const fn lift(&mut self) {
         if self.is_active() {
             self.state = State::Ended;
         }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    crash_suspects::LastCrash,
     probation::{CrashHistory, Probation},
+    suspects::LastCrash,
 };
 use crate::{
     id::{BootId, Kind, MemberName},
@@ -17,8 +17,8 @@ use crate::{
 /// This member's knowledge of crash loops.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct MemberFailures {
-    pub(super) history: CrashHistory,
-    pub(super) last_crash: Option<LastCrash>,
+    pub(in crate::node) history: CrashHistory,
+    pub(in crate::node) last_crash: Option<LastCrash>,
     pub(in crate::node) probation: Probation,
     /// The kinds that each lost non-voter offered, if they are known.
     lost_kinds: BTreeMap<MemberName, BTreeSet<Kind>>,
@@ -34,7 +34,7 @@ impl MemberFailures {
 
 impl Node {
     /// Stores the failures record of a member, which may be this one.
-    pub(super) fn on_member_failures(&mut self, boot: BootId, record: FailuresRecord) {
+    pub(in crate::node) fn on_member_failures(&mut self, boot: BootId, record: FailuresRecord) {
         let Some(member) = self.members.get_mut(boot) else { return };
         let before = std::mem::replace(&mut member.failures, record);
         let has_new_rank = before.stalling != member.failures.stalling;
@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// Remembers the kinds of a member that is gone, for as long as it counts as a lost non-voter.
-    pub(super) fn note_lost_kinds(&mut self, member: &Member) {
+    pub(in crate::node) fn note_lost_kinds(&mut self, member: &Member) {
         let name = &member.info.id.name;
         let lost: BTreeSet<_> = self.takeover.lost().non_voters(self.now.mono).collect();
 

@@ -2,12 +2,14 @@
 //!
 //! Three crashes during its start quarantine the child. Later crashes add to its [`Suspicion`].
 
+pub(in crate::node) mod suspicion;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::suspicion::wait_limit;
+use self::suspicion::wait_limit;
 use crate::{
     id::{BootId, MemberId, MemberName},
     node::wire::{CrashesRecord, Suspicion},
