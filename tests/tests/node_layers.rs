@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["disruption"],
     &["child"],
     &["table"],
-    &["features::balance"],
+    &["features::balance::planning"],
     &["features::sets"],
 ];
 

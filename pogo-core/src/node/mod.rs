@@ -77,7 +77,7 @@ use self::{
     decision::{Gates, Moves, Replacements, StartLimits},
     disruption::Disruptions,
     failures::{MemberFailures, rollout},
-    features::{balance::Balancer, idle_state, sets},
+    features::{balance::planning::Balancer, idle_state, sets},
     garbage_collection::Collector,
     requests::{Departure, Requests},
     send_queue::SendQueue,

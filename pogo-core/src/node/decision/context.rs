@@ -9,7 +9,7 @@ use crate::{
         Config, Node,
         child::{Child, Local, Needs, Phase},
         cluster::{Leaving, Members, Session},
-        features::balance::Balancer,
+        features::balance::planning::Balancer,
         takeover::{Facts, Requirement, Takeover},
     },
     spec::{ChildSpec, Exclusivity},

@@ -10,7 +10,7 @@ use crate::{
         Config, PendingReason,
         child::{Child, StartHold},
         cluster::{Leaving, Session, SessionState},
-        features::balance::Balancer,
+        features::balance::planning::Balancer,
         register::Desired,
         takeover::{
             Event, Obstacle,

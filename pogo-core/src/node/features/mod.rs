@@ -2,7 +2,7 @@
 //!
 //! | Module | Feature |
 //! |---|---|
-//! | `balance`, `balancing` | The load bound, groups and preferences (R21) |
+//! | `balance` | The load bound, groups and preferences (R21) |
 //! | `sets` | Declared sets (R33, R34) |
 //! | `singletons`, `entities`, `mode_changes` | The mode of singletons and entities (R25, R38, R39) |
 //! | `idle_state`, `rollbacks`, `holds` | Idle, lost and replaced states (R32, R9, R41) |
@@ -10,7 +10,6 @@
 //! | `signals` | Notifications without a connection |
 
 pub(super) mod balance;
-mod balancing;
 pub(super) mod entities;
 pub(super) mod holds;
 pub(super) mod idle_state;

@@ -11,65 +11,148 @@
 //! All members run the same planner on their own copy of the reports, and execute only their own
 //! part of the plan. If the copies differ, the result is at worst an extra move.
 //!
-//! This module takes the cluster state as an argument and returns decisions. `balancing` executes them.
+//! `planning` makes the decisions. This module executes them: it publishes offers, forwards orphans and arms the timer for passes.
 
-mod conflicts;
-mod loads;
-mod ownership;
-mod planner;
-mod policy;
-mod reasons;
-mod rebalance;
-mod schedule;
+mod orphans;
+pub(in crate::node) mod planning;
 
-use self::{loads::Loads, planner::Planner, policy::Policy, schedule::Schedule};
-pub(in crate::node) use self::{ownership::OfferChange, schedule::Readiness};
+use std::collections::BTreeMap;
+
+use self::planning::{Balance, Balancer, Cluster, OfferChange, Readiness};
 use crate::{
-    id::{BootId, ChildId},
-    node::{cluster::Members, table::Children},
-    spec::Exclusivity,
+    id::{BootId, ChildId, MemberName},
+    node::{Inspect, Node, child::run, timers::Timer},
 };
 
-/// The part of a node's state that balancing reads.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Cluster<'a> {
-    pub(in crate::node) me: BootId,
-    /// The exclusivity of the specs that set none.
-    pub(in crate::node) exclusivity: Exclusivity,
-    pub(in crate::node) children: &'a Children,
-    pub(in crate::node) members: &'a Members,
-}
+impl Inspect<'_> {
+    /// Returns whether this member has yet to check that the groups and the load bound hold.
+    pub fn is_rebalancing(&self) -> bool {
+        self.node().balancer.is_scheduled()
+    }
 
-impl<'a> Cluster<'a> {
-    const fn planner(self, policy: &'a Policy) -> Planner<'a> {
-        Planner { children: self.children, members: self.members, policy }
+    /// Returns the load that the load bound counts for each member. The result is empty without a bound.
+    pub fn member_loads(&self) -> BTreeMap<MemberName, usize> {
+        let balance = self.node().balance();
+        let ids = self.node().members.iter().map(|member| &member.info.id);
+        ids.filter_map(|id| Some((id.name.clone(), balance.bounded_load(id.boot)?))).collect()
+    }
+
+    /// Returns the process to which this member has released a child. The simulator uses this.
+    pub fn released_to(&self, id: &ChildId) -> Option<BootId> {
+        self.node().children.get(id)?.local_release()
     }
 }
 
-/// Answers questions about balanced children.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Balance<'a> {
-    cluster: Cluster<'a>,
-    planner: Planner<'a>,
-    loads: &'a Loads,
-}
+impl Node {
+    pub(in crate::node) const fn balance(&self) -> Balance<'_> {
+        let Self { boot, config, children, members, balancer, .. } = self;
+        balancer.over(Cluster { me: *boot, exclusivity: config.exclusivity, children, members })
+    }
 
-/// A node's balancing state. It holds nothing for children that are not balanced.
-#[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Balancer {
-    policy: Policy,
-    /// Whether a member has changed since `policy` was computed.
-    is_policy_stale: bool,
-    loads: Loads,
-    /// The children that have become balanced and are not in `loads` yet.
-    arrivals: Vec<ChildId>,
-    schedule: Schedule,
-    /// Whether the start of a quorum orphan is waiting for views to agree.
-    pub(in crate::node) awaits_views: bool,
-}
+    const fn balancer_mut(&mut self) -> (&mut Balancer, Cluster<'_>) {
+        let Self { boot, config, children, members, balancer, .. } = self;
+        (balancer, Cluster { me: *boot, exclusivity: config.exclusivity, children, members })
+    }
 
-impl Balancer {
-    pub(in crate::node) const fn over<'a>(&'a self, cluster: Cluster<'a>) -> Balance<'a> {
-        Balance { cluster, planner: cluster.planner(&self.policy), loads: &self.loads }
+    /// Recomputes the policy after a member has changed, and queues the affected children.
+    pub(in crate::node) fn refresh_balancing_policy(&mut self) {
+        if !self.balancer.take_member_change() {
+            return;
+        }
+        self.unblock_quorum_orphans();
+        let (balancer, cluster) = self.balancer_mut();
+        let Some(affected) = balancer.refresh_policy(cluster) else { return };
+        for id in affected {
+            self.recheck_balance(&id);
+            self.children.revisit(&id);
+        }
+
+        for id in self.balancer.displaced_by_cost() {
+            self.update_balanced(&id);
+            self.children.revisit(&id);
+        }
+
+        if self.balancer.counts_any() {
+            self.schedule_rebalance();
+        }
+    }
+
+    /// Records that a child's spec or its eligible members have changed.
+    pub(in crate::node) fn recheck_balance(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        if balancer.recheck(cluster, id) {
+            self.schedule_rebalance();
+        }
+    }
+
+    /// Updates a child's location, offer and owner. This precedes the planning of its next step.
+    pub(in crate::node) fn update_balanced(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        for id in balancer.take_arrivals(cluster) {
+            self.count_balanced(&id);
+        }
+        if !self.balancer.counts(id) {
+            return;
+        }
+        if self.children.get(id).is_some_and(|child| self.balancer.balances(child)) {
+            self.count_balanced(id);
+            self.update_offer(id);
+        } else {
+            self.balancer.forget(id);
+            self.schedule_rebalance();
+            self.with_child(id, |view| run::set_offer(view, None));
+        }
+        let owner = self.children.get(id).and_then(|child| self.balance().sticky_owner(child));
+        self.children.assign(id, owner);
+    }
+
+    pub(in crate::node) fn count_balanced(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        if balancer.count(cluster, id) {
+            self.schedule_rebalance();
+        }
+    }
+
+    fn update_offer(&mut self, id: &ChildId) {
+        match self.balance().offer_change(id, self.session.is_live()) {
+            Some(OfferChange::Withdraw) => {
+                self.with_child(id, |view| run::set_offer(view, None));
+                self.update_offer(id);
+            }
+            Some(OfferChange::Make(offer)) => {
+                self.with_child(id, |view| run::set_offer(view, Some(offer)));
+            }
+            None => {}
+        }
+    }
+
+    /// Restarts the rebalance delay, because a member has left or failed.
+    pub(in crate::node) fn delay_filling(&mut self) {
+        self.balancer.delay_filling(self.now.mono + self.config.rebalance_delay);
+    }
+
+    fn schedule_rebalance(&mut self) {
+        if let Some(at) = self.balancer.note_change(self.now.mono) {
+            self.timers.arm(Timer::Rebalance, at);
+        }
+    }
+
+    pub(in crate::node) fn on_rebalance_due(&mut self) {
+        let readiness = if !self.session.is_live() || self.session.mass_loss {
+            Readiness::Disconnected
+        } else if self.members.is_settling() {
+            Readiness::Settling
+        } else {
+            Readiness::Ready
+        };
+        let now = self.now.mono;
+        let (balancer, cluster) = self.balancer_mut();
+        let result = balancer.pass(cluster, now, readiness);
+        if let Some(at) = result.next {
+            self.timers.arm(Timer::Rebalance, at);
+        }
+        for (id, offer) in result.offers {
+            self.with_child(&id, |view| run::set_offer(view, Some(offer)));
+        }
     }
 }
