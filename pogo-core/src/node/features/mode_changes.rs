@@ -34,6 +34,11 @@ pub fn signal(kind: &Kind, number: u64) -> Option<Signal> {
     Some(Signal { child: ChildId::new(format!("{SIGNAL_PREFIX}{kind}")).ok()?, number })
 }
 
+/// Returns the kind that a [`signal`] names, or `None` for any other signal.
+fn signalled_kind(signal: &Signal) -> Option<Kind> {
+    signal.child.as_str().strip_prefix(SIGNAL_PREFIX)?.parse().ok()
+}
+
 /// The entities or singletons of one kind that do not have the mode of that kind yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -94,7 +99,7 @@ impl Inspect<'_> {
         // A change is also incomplete while a member signals it, although all specs may have the new mode.
         let signalled: Vec<Kind> = signals
             .iter()
-            .filter_map(|signal| signal.child.as_str().strip_prefix(SIGNAL_PREFIX)?.parse().ok())
+            .filter_map(signalled_kind)
             .filter(|kind| !self.node().children.modes.singletons(kind).is_empty())
             .collect();
         for mode in sizes.into_iter().map(|size| Exclusivity::Quorum { size }) {

@@ -13,7 +13,7 @@ use super::status_json::StatusJson;
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
-    node::{StopDelay, wire::AWAITS_TURN},
+    node::{StopDelay, wire::reasons::StartWait},
     placement::cost_in,
     shard,
     shell::retire_command,
@@ -119,7 +119,7 @@ impl ChildInfo {
 
     /// Returns whether the child only waits because its member limits the concurrent starts of its kind. That wait ends by itself.
     pub fn awaits_turn(&self) -> bool {
-        self.waits_for.as_deref() == Some(AWAITS_TURN)
+        self.waits_for.as_deref().map(StartWait::parse) == Some(StartWait::Turn)
     }
 
     /// Returns the [cost](crate::spec::ChildSpec::cost) that the child's spec declares.

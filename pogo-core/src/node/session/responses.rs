@@ -11,7 +11,7 @@ use crate::{
         child::{Child, responses, run, state},
         send_queue::{ChildWrite, Lookup, Open, Purpose, Write},
         timers::Timer,
-        wire::UNCONFIRMED_CLAIM,
+        wire::reasons::StartWait,
     },
     record::{Key, Record, Stamp},
 };
@@ -202,7 +202,7 @@ impl Node {
                 ids.retain(|id| !self.children.get(id).is_some_and(is_releasing));
 
                 let reason = if matches!(error, MembershipError::Ambiguous { .. }) {
-                    format!("{UNCONFIRMED_CLAIM}: {error}")
+                    StartWait::unconfirmed_claim_reason(error)
                 } else {
                     error.to_string()
                 };

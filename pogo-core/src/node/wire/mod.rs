@@ -14,6 +14,7 @@ pub(crate) mod fuzz;
 pub(super) mod manifest;
 mod metadata_record;
 mod offer;
+pub(super) mod reasons;
 mod spec_record;
 mod timing_record;
 mod trial_record;
@@ -268,12 +269,6 @@ pub(super) struct More {
     pub(super) last_failure: Option<LastFailure>,
 }
 
-/// The reason in the report of a child that waits for its turn to start (R52). Members compare it, so it must not change.
-pub(super) const AWAITS_TURN: &str = "it waits for its turn, because its member limits the concurrent starts of its kind (`max_starts`)";
-
-/// The beginning of the reason in the report of a child whose request for its claim got no response. Members compare it too.
-pub(super) const UNCONFIRMED_CLAIM: &str = "its claim is not confirmed yet";
-
 /// After this many recent or successive failures, a child no longer holds up its group (R30).
 pub(super) const REPEATED_FAILURE: u32 = 2;
 
@@ -368,6 +363,12 @@ impl Report {
     /// Returns the failure message. See [`More::failure`].
     pub(super) fn failure(&self) -> Option<&String> {
         self.more.as_ref()?.failure.as_ref()
+    }
+
+    /// Returns why a starting child has not been launched, or `None` if nothing holds it up.
+    pub(super) fn start_wait(&self) -> Option<reasons::StartWait> {
+        let reason = self.failure().filter(|_| self.phase == ReportPhase::Starting)?;
+        Some(reasons::StartWait::parse(reason))
     }
 
     pub(super) fn last_failure(&self) -> Option<&LastFailure> {

@@ -11,7 +11,7 @@ use crate::{
             state::{InstanceState, STATE_IS_MISSING},
             stop::RunHold,
         },
-        wire::{AWAITS_TURN, More, Offer, Report, ReportPhase},
+        wire::{More, Offer, Report, ReportPhase, reasons::StartWait},
     },
     record::Version,
     spec::{AppStatus, ChildSpec, Restart, Shutdown},
@@ -344,7 +344,7 @@ impl Local {
     fn wait_reason(&self) -> Option<String> {
         let ReportExtras { waits_for: claim_error, awaits_turn, .. } = self.extras();
         let missing_state = self.state.awaits_operator().then_some(STATE_IS_MISSING);
-        let turn = awaits_turn.then_some(AWAITS_TURN);
+        let turn = awaits_turn.then_some(StartWait::TURN_REASON);
 
         claim_error.as_deref().or(missing_state).or(turn).map(str::to_owned)
     }

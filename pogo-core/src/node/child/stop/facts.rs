@@ -7,7 +7,7 @@ use crate::{
     node::{
         child::{Child, ChildView, Local, MemberFacts},
         disruption::{Announcement, Condition, Facts, OnDrain, Requests, Stage, Storage, decide},
-        wire::{AWAITS_TURN, REPEATED_FAILURE, Report, ReportPhase, UNCONFIRMED_CLAIM},
+        wire::{REPEATED_FAILURE, Report, ReportPhase, reasons::StartWait},
     },
     spec::Handover,
 };
@@ -118,13 +118,11 @@ pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Cond
 
 /// Returns whether the child is unlikely to become ready soon, and so no longer delays its group.
 fn is_broken(report: &Report) -> bool {
-    let ends_by_itself = |reason: &str| {
-        reason == AWAITS_TURN
-            || (reason.starts_with(UNCONFIRMED_CLAIM)
-                && !is_mutated("unconfirmed claim frees the group"))
+    let is_blocked = match report.start_wait() {
+        None | Some(StartWait::Turn) => false,
+        Some(StartWait::UnconfirmedClaim) => is_mutated("unconfirmed claim frees the group"),
+        Some(StartWait::Blocked) => true,
     };
-    let is_blocked = report.phase == ReportPhase::Starting
-        && report.failure().is_some_and(|reason| !ends_by_itself(reason));
     // A failure that is specific to its member is not counted in the report (R11).
     let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
     is_blocked
@@ -150,7 +148,7 @@ mod tests {
             more: Some(Box::new(More { failure: Some(reason.to_owned()), ..More::default() })),
         };
 
-        assert!(!is_broken(&starting(&format!("{UNCONFIRMED_CLAIM}: the reply was lost"))));
+        assert!(!is_broken(&starting(&StartWait::unconfirmed_claim_reason("the reply was lost"))));
         assert!(is_broken(&starting("the store refuses the claim")));
     }
 }

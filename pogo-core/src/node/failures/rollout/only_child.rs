@@ -11,6 +11,7 @@ use crate::{
     node::{
         ExitReason, Node,
         child::{Child, Evidence, Local, run},
+        wire::reasons::Rejection,
     },
     placement::ChildKey,
     time::Timestamp,
@@ -22,8 +23,6 @@ const MOST_REJECTIONS: usize = 2;
 const HANDOVER_WAIT: Duration = Duration::from_secs(30);
 /// How long a retry waits for the child to recover. Its last member may be the only one that is still broken.
 const RECOVERY_WAIT: Duration = Duration::from_mins(15);
-/// Begins the reason of a tentative rejection. Peers recognize the rejection by this text, so it must not change.
-const REASON_PREFIX: &str = "it kept failing here, so it tries another member: ";
 
 /// The children that this process has ever rejected tentatively, each with the time of its latest rejection.
 #[derive(Debug, Clone, Default)]
@@ -33,10 +32,6 @@ impl TentativeRejections {
     pub(super) fn contains(&self, id: &ChildId) -> bool {
         self.0.contains_key(id)
     }
-}
-
-pub(super) fn is_tentative(reason: &str) -> bool {
-    reason.starts_with(REASON_PREFIX)
 }
 
 /// Returns whether a child that keeps failing here may try another member, without evidence that it would work there.
@@ -58,7 +53,7 @@ fn has_store_worked(node: &Node) -> bool {
 
 /// Rejects a child whose run has just failed, if another member can take over.
 pub(super) fn reject(node: &mut Node, id: &ChildId, reason: &ExitReason) {
-    node.with_child(id, |view| run::reject_tentatively(view, format!("{REASON_PREFIX}{reason}")));
+    node.with_child(id, |view| run::reject_tentatively(view, Rejection::tentative_reason(reason)));
     if !node.rejections.contains_key(id) {
         return;
     }

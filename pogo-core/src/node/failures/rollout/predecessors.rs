@@ -6,7 +6,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     condition::{Condition, holder_in},
-    only_child::is_tentative,
     stage_of, verdict_of,
 };
 use crate::{
@@ -14,6 +13,7 @@ use crate::{
     node::{
         Node,
         cluster::{Member, Members},
+        wire::reasons::Rejection,
         wire::{Fault, TrialStage},
     },
 };
@@ -78,9 +78,9 @@ fn rejection_reasons<'a>(node: &'a Node, member: &'a Member) -> impl Iterator<It
     member.rejected.iter().filter_map(move |id| {
         let child = node.children.get(id)?;
         let (spec, _) = child.live_spec()?;
-        let reason = child
-            .rejection_by(member.info.id.boot)
-            .filter(|reason| !is_tentative(reason) && member.mismatch(spec).is_none())?;
+        let reason = child.rejection_by(member.info.id.boot).filter(|reason| {
+            Rejection::parse(reason) == Rejection::Definite && member.mismatch(spec).is_none()
+        })?;
 
         node.members.is_live(holder_in(Condition::Well, child, node.boot)?).then_some(reason)
     })
