@@ -6,6 +6,7 @@
 
 pub mod capacity;
 pub mod codec;
+pub mod entity_format;
 pub mod fuzz;
 #[cfg(feature = "runtime")]
 pub mod histogram;

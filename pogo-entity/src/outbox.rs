@@ -8,7 +8,11 @@ use std::{
     sync::Arc,
 };
 
-use pogo_core::{id::ChildId, spec::ChildSpec};
+use pogo_core::{
+    entity_format::{PARKED_MESSAGE, PARKED_RESULT},
+    id::ChildId,
+    spec::ChildSpec,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -29,10 +33,6 @@ const ITEM_BYTES: usize = 56;
 const SINCE_BYTES: usize = 24;
 const GROUP_BYTES: usize = 20;
 pub(crate) const MARK_BYTES: usize = 20;
-/// The name of the effect as which a parked result is stored. No kind has such an effect.
-const PARKED: &str = "(parked result)";
-/// The same for a parked message. A member of 0.8.0 keeps it as an effect that it does not know.
-const PARKED_MESSAGE: &str = "(parked message)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -329,11 +329,11 @@ impl Item {
 
 impl Target {
     /// The target of a result whose handler has failed. Only that handler is retried.
-    pub(crate) const PARKED: Self = Self::Effect(Cow::Borrowed(PARKED));
+    pub(crate) const PARKED: Self = Self::Effect(Cow::Borrowed(PARKED_RESULT));
     pub(crate) const PARKED_MESSAGE: Self = Self::Effect(Cow::Borrowed(PARKED_MESSAGE));
 
     pub(crate) fn is_parked(&self) -> bool {
-        matches!(self, Self::Effect(name) if name == PARKED)
+        matches!(self, Self::Effect(name) if name == PARKED_RESULT)
     }
 
     pub(crate) fn is_parked_message(&self) -> bool {

@@ -5,6 +5,7 @@
 //!
 //! A paused entity takes no requests, so its items are dropped through a replacement too.
 
+use pogo_core::entity_format;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -14,7 +15,7 @@ use crate::{
     json::{self, round_trip},
     pending::Place,
     space,
-    stored::{Contents, FORMAT_WITH_MESSAGES, PREFIX},
+    stored::Contents,
 };
 
 /// Precedes the place of an item that is given instead of a state. No JSON begins like this.
@@ -99,12 +100,12 @@ fn records_of(checkpoint: Option<&[u8]>) -> Result<Contents, String> {
     let Some(checkpoint) = checkpoint else { return Ok(Contents::EMPTY) };
 
     let format = format_of(checkpoint);
-    if format > Some(FORMAT_WITH_MESSAGES) {
+    if format > Some(entity_format::WITH_MESSAGES) {
         return Err("a newer release of Pogo has stored it: upgrade this member".to_owned());
     }
 
     let is_bare = format.is_none()
-        && !checkpoint.starts_with(PREFIX.as_bytes())
+        && !entity_format::is_checkpoint(checkpoint)
         && serde_json::from_slice::<&RawValue>(checkpoint).is_ok();
     if is_bare {
         return Ok(Contents::EMPTY);

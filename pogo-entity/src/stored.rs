@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, fmt, marker::PhantomData, ops::Not, time::Duration};
 
-use pogo_core::json::{constant_error, fields::UnknownFields};
+use pogo_core::{
+    entity_format::{PLAIN, WITH_MESSAGES, is_checkpoint},
+    json::{constant_error, fields::UnknownFields},
+};
 use pogo_runtime::internal::sharding::Workload;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::value::RawValue;
@@ -20,11 +23,6 @@ use crate::{
     trace::StoredTrace,
 };
 
-/// The start of every checkpoint that an entity has written.
-pub(crate) const PREFIX: &str = r#"{"entity_format":"#;
-const FORMAT: u32 = 1;
-/// The format while the outbox or the inbox is in use. A reader that knows neither refuses it.
-pub(crate) const FORMAT_WITH_MESSAGES: u32 = 2;
 /// An entity with an outbox does not go idle. If it stops anyway, as after a failed start, an alarm wakes it this much later.
 const OUTBOX_WAKE: Duration = Duration::from_secs(60);
 
@@ -71,7 +69,7 @@ pub(crate) fn even_if_null<'de, D: Deserializer<'de>>(
 
 impl Contents {
     pub(crate) const EMPTY: Self = Self {
-        entity_format: FORMAT,
+        entity_format: PLAIN,
         state: None,
         fields: None,
         alarm: None,
@@ -86,12 +84,12 @@ impl Contents {
 
     /// Decodes a checkpoint, apart from its state. JSON without the envelope is the bare state of a hand-written child.
     pub(crate) fn parse(json: &RawValue) -> serde_json::Result<Self> {
-        if !json.get().starts_with(PREFIX) {
+        if !is_checkpoint(json.get().as_bytes()) {
             return Ok(Self { state: Some(json.to_owned().into()), ..Self::EMPTY });
         }
 
         let contents: Self = crate::json::decode(json)?;
-        if ![FORMAT, FORMAT_WITH_MESSAGES].contains(&contents.entity_format) {
+        if ![PLAIN, WITH_MESSAGES].contains(&contents.entity_format) {
             return Err(constant_error(
                 "a newer release of Pogo has stored it: upgrade this member",
             ));
@@ -118,7 +116,7 @@ impl Contents {
 
     /// Chooses the oldest format that can hold the contents.
     pub(crate) fn update_format(&mut self) {
-        self.entity_format = if self.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
+        self.entity_format = if self.has_messages() { WITH_MESSAGES } else { PLAIN };
     }
 
     fn has_messages(&self) -> bool {
@@ -289,7 +287,7 @@ impl<E> Serialize for Stored<E> {
 impl<'de, E: Entity> Deserialize<'de> for Stored<E> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = <&RawValue>::deserialize(deserializer)?;
-        let is_bare = !json.get().starts_with(PREFIX);
+        let is_bare = !is_checkpoint(json.get().as_bytes());
         let contents = Contents::parse(json).map_err(Error::custom)?;
         let decoded = contents.decode_state::<E>().map_err(Error::custom)?;
 

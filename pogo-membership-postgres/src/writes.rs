@@ -9,7 +9,9 @@ use std::{
 };
 
 use pogo_backend::store::{BatchSize, StoredRecord, Table, Write, encode, lock, log_store::Intent};
-use pogo_core::{id::Kind, membership::MembershipError, node::StateSummary, record::Key};
+use pogo_core::{
+    entity_format, id::Kind, membership::MembershipError, node::StateSummary, record::Key,
+};
 use tokio::sync::{
     Semaphore, SemaphorePermit,
     oneshot::{self, error::TryRecvError},
@@ -190,9 +192,7 @@ impl Entity {
     /// Returns `None` unless the record is the checkpoint of an entity that has not been deleted.
     fn of(summary: &StateSummary, value: &[u8]) -> Option<Self> {
         let json = summary.state_range(value.len())?;
-        let fields = value.get(json.clone())?.strip_prefix(br#"{"entity_format":"#)?;
-        let after_format = fields.splitn(2, |byte| *byte == b',').nth(1)?;
         let kind = summary.kind()?;
-        after_format.starts_with(br#""state":"#).then_some(Self { kind, json })
+        entity_format::has_state(value.get(json.clone())?).then_some(Self { kind, json })
     }
 }

@@ -157,7 +157,8 @@ fn bare(state: &ChildState) -> Result<&str, ClientError> {
 
 /// Returns the fields of a checkpoint, if it is an entity's.
 fn entity_fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
-    json.starts_with(r#"{"entity_format":"#).then(|| serde_json::from_str(json).ok())?
+    pogo_core::entity_format::is_checkpoint(json.as_bytes())
+        .then(|| serde_json::from_str(json).ok())?
 }
 
 async fn request<T: DeserializeOwned>(

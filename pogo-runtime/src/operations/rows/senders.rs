@@ -5,12 +5,10 @@
 use std::collections::BTreeSet;
 
 use pogo_core::{
+    entity_format::Outbox,
     id::{ChildId, Kind},
     membership::rows::{DueQuery, Home, PageQuery, RowRequest, RowResponse},
-    node::{
-        ChildInfo, Inspect, Listing, Status,
-        features::snapshot::{receivers_of, state_json},
-    },
+    node::{ChildInfo, Inspect, Listing, Status, features::snapshot::state_json},
     time::WallTime,
 };
 
@@ -149,7 +147,7 @@ impl<'a, F: FnMut()> SenderSearch<'a, F> {
             receiver.as_str().split_once('/').is_some_and(|(kind, _)| kind == self.kind.as_str())
         };
 
-        if receivers_of(checkpoint).iter().any(is_of_kind) {
+        if Outbox::of(checkpoint).into_receivers().iter().any(is_of_kind) {
             self.found.insert(id.clone());
         }
     }

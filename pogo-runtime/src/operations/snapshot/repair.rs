@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
+    entity_format::without_start_markers,
     id::Kind,
     membership::Guarantee,
-    node::features::snapshot::{Stored, is_runnable, state_json, without_start_markers},
+    node::features::snapshot::{Stored, is_runnable, state_json},
 };
 
 use super::{

@@ -1,8 +1,9 @@
 //! Writes the rows of a restore, one batch at a time (R49).
 
 use pogo_core::{
+    entity_format::{Outbox, without_start_markers},
     membership::rows::{Expected, LoadedRow, RowCommit, RowRequest, RowResponse},
-    node::features::snapshot::{NewState, SavedRow, pending_effects, without_start_markers},
+    node::features::snapshot::{NewState, SavedRow},
     shard,
 };
 
@@ -211,7 +212,7 @@ impl Import<'_> {
 
     fn count_restored(&mut self, row: SavedRow) {
         self.report.restored += 1;
-        self.report.pending_effects += pending_effects(&row.checkpoint);
+        self.report.pending_effects += Outbox::of(&row.checkpoint).effects();
 
         if self.pauses(&row) {
             self.report.paused.push(row.id.clone());

@@ -10,8 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use pogo_backend::store::lock;
-use pogo_core::node::features::snapshot::{
-    ClusterSnapshot, SavedChild, SavedRow, without_start_markers,
+use pogo_core::{
+    entity_format::without_start_markers,
+    node::features::snapshot::{ClusterSnapshot, SavedChild, SavedRow},
 };
 
 use super::{

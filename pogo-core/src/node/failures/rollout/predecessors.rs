@@ -13,8 +13,7 @@ use crate::{
     node::{
         Node,
         cluster::{Member, Members},
-        wire::reasons::Rejection,
-        wire::{Fault, TrialStage},
+        wire::{Fault, TrialStage, reasons::Rejection},
     },
 };
 

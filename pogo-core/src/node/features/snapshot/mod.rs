@@ -19,7 +19,7 @@ pub use super::saved_child::{
     dump_plan::{DumpPlan, SavedKey, is_cordon},
     entities::{
         SavedEntity, adapted_spec, held_spec, is_entity_state, live_spec, on_demand_spec,
-        pending_effects, receivers_of, released_spec, without_start_markers,
+        released_spec,
     },
     is_runnable, state_json,
 };

@@ -4,8 +4,9 @@ use std::{num::NonZeroU32, time::Duration};
 
 use bytes::Bytes;
 
-use super::{super::saved_child::entities::CHECKPOINT_PREFIX, state_choice::FoundStates};
+use super::state_choice::FoundStates;
 use crate::{
+    entity_format::is_checkpoint,
     history::{Alarm, Content, Decision, Entry},
     id::{ChildId, Kind, MemberName},
     membership::{Put, Role},
@@ -136,7 +137,7 @@ impl FoundStates {
     /// Returns whether an entity has written the current state. No live member needs to know its kind.
     pub fn is_of_entity(&self) -> bool {
         let current = self.current.as_ref().filter(|it| it.kind == self.query.kind);
-        current.and_then(Entry::state).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
+        current.and_then(Entry::state).is_some_and(|it| is_checkpoint(&it))
     }
 
     /// Returns the name of the fork that would retain the current state, if there is a state.
