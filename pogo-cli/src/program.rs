@@ -12,8 +12,6 @@ use std::{
     time::Duration,
 };
 
-#[cfg(feature = "sim")]
-use crate::lab::sim::{self, SimArgs};
 use crate::{
     agent::{self, AgentArgs, AgentError, Departure},
     client::{self, Answered, ClientCommand, ClientError},
@@ -32,15 +30,8 @@ use crate::{
     verdict::Verdict,
 };
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, builder::Resettable};
-
-/// Version information included in reports.
-#[derive(Debug, Clone, Copy)]
-pub struct Build {
-    /// The Pogo version.
-    pub version: &'static str,
-    /// The commit hash, if it was supplied at build time.
-    pub commit: Option<&'static str>,
-}
+#[cfg(feature = "sim")]
+use pogo_lab::SimArgs;
 
 /// A distributed supervisor that keeps each named child running on one member of a cluster.
 #[derive(Debug, Parser)]
@@ -109,7 +100,9 @@ const USAGE: u8 = 2;
 const LEFT_BEHIND: u8 = 3;
 
 /// Runs the command given on the command line and returns its exit code.
-pub fn main(build: Build) -> ExitCode {
+///
+/// `commit` is the hash of the source's commit, which the simulator's reports include.
+pub fn main(commit: Option<&'static str>) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
     }
@@ -132,7 +125,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Sim(args) => simulate(args, build),
+        Command::Sim(args) => simulate(args, commit),
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Dashboard(target) => client_exit_code(run(client::dashboard::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
@@ -176,15 +169,20 @@ fn print_schema(args: &SchemaArgs) -> ExitCode {
 }
 
 #[cfg(feature = "sim")]
-fn simulate(args: SimArgs, build: Build) -> ExitCode {
-    match run(sim::run(args, build)) {
-        Ok(verdict) => exit_code(verdict),
+fn simulate(args: SimArgs, commit: Option<&'static str>) -> ExitCode {
+    let listen = || {
+        let mut interrupts = crate::interrupts::Interrupts::listen()?;
+        Ok(async move { interrupts.next().await })
+    };
+
+    match run(pogo_lab::run(args, commit, listen)) {
+        Ok(code) => code,
         Err(error) => fail(&error, error.is_usage()),
     }
 }
 
 #[cfg(not(feature = "sim"))]
-fn simulate(_args: SimArgs, _build: Build) -> ExitCode {
+fn simulate(_args: SimArgs, _commit: Option<&'static str>) -> ExitCode {
     print_error("this program was built without the simulator: build it with --features sim");
     ExitCode::from(USAGE)
 }

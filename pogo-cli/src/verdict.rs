@@ -1,4 +1,4 @@
-//! The pass or fail result of a demo, benchmark or simulation.
+//! The pass or fail result of a demo or benchmark.
 
 /// Whether the cluster's guarantees held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

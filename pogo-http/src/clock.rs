@@ -1,4 +1,4 @@
-//! Clocks for measurements: machine-wide monotonic time and thread CPU time.
+//! A machine-wide monotonic clock for measurements.
 
 use std::time::Duration;
 
@@ -18,19 +18,4 @@ pub fn monotonic() -> Duration {
 pub fn monotonic() -> Duration {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.unwrap_or_default()
-}
-
-/// Returns the CPU time that the current thread has used.
-#[cfg(unix)]
-pub fn thread_cpu() -> Duration {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or_default();
-    let nanos = u32::try_from(now.tv_nsec).unwrap_or_default();
-    Duration::new(seconds, nanos)
-}
-
-/// Returns elapsed time, as a fallback for thread CPU time. It includes time spent waiting.
-#[cfg(not(unix))]
-pub fn thread_cpu() -> Duration {
-    monotonic()
 }

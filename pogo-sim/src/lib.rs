@@ -8,7 +8,6 @@
 //! * [`promise`] judges a run by what users see.
 //! * [`invariant`] has the assertions, and the checks for plans that have no [`plan::Profile`].
 //! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
-//! * [`shrink`] minimizes a failing plan.
 //!
 //! Comments cite promises as P1, invariants as S1, L1 and so on, and the rules of
 //! `design/algorithm/` as R1 and so on.
@@ -41,7 +40,6 @@ mod queue;
 pub mod report;
 pub mod runner;
 pub mod scenario;
-pub mod shrink;
 pub mod steady_state;
 pub mod store;
 pub mod trace_event;

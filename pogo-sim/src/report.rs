@@ -93,7 +93,11 @@ impl fmt::Display for Failure {
             writeln!(f, "{at:?} {fact:?}")?;
         }
         writeln!(f, "\n{plan}")?;
-        write!(f, "repeat: cargo run --release --bin pogo -- sim {}", self.seed_args())
+        write!(
+            f,
+            "repeat: cargo run --release --features sim --bin pogo -- sim {}",
+            self.seed_args()
+        )
     }
 }
 

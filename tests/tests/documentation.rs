@@ -386,6 +386,7 @@ fn every_rule_that_the_code_cites_is_explained() {
         "pogo-runtime",
         "pogo",
         "pogo-sim",
+        "pogo-lab",
         "pogo-cli",
         "examples",
         "tests",

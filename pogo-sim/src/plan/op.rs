@@ -447,7 +447,7 @@ impl FromStr for Op {
 
 impl Op {
     /// Returns the children to which this operation gives a spec, and their behaviour.
-    pub(crate) fn specs(&self) -> Option<(&[ChildId], &ChildPlan)> {
+    pub fn specs(&self) -> Option<(&[ChildId], &ChildPlan)> {
         match self {
             Self::Start { children, plan, .. } | Self::Apply { children, plan, .. } => {
                 Some((children, plan))

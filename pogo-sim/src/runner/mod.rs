@@ -25,7 +25,6 @@ use crate::{
     keyed_random::{Draws, first_difference},
     plan::{BackendKind, Mode, Plan},
     scenario::{Check, Scenario},
-    shrink::shrink,
     world::{Outcome, Stats, run_plan},
 };
 
@@ -321,27 +320,6 @@ impl Failure {
     /// own check, which needs the original plan, or for nondeterminism (S19).
     pub fn is_in_plan(&self) -> bool {
         self.violation.law != self.scenario && self.violation.law != PURITY
-    }
-
-    /// Shrinks the plan while it violates the same invariant for the same kind of child.
-    ///
-    /// Returns `None` if the plan alone does not reproduce the failure.
-    pub fn shrunk(&self, is_over: &mut dyn FnMut() -> bool) -> Option<Self> {
-        if !self.is_in_plan() {
-            return None;
-        }
-        let case = |plan: &Plan| Case {
-            plan: plan.clone(),
-            scenario: self.scenario,
-            mode: self.mode,
-            check: None,
-        };
-        let mut breaks = |plan: &Plan| match case(plan).run_caught(false) {
-            Ok(outcome) => outcome.violation.map(|(_, violation)| violation),
-            Err(violation) => Some(violation),
-        };
-        let plan = shrink(&self.plan, &self.violation, &mut breaks, is_over);
-        Self::of(case(&plan), case(&plan).run_caught(false))
     }
 }
 

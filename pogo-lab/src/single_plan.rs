@@ -4,9 +4,10 @@ use std::{
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
+    process::ExitCode,
 };
 
-use pogo::backend::time::Timestamp;
+use pogo_core::time::Timestamp;
 use pogo_sim::{
     plan::{Mode, Plan},
     runner::{Case, FILE, Failure},
@@ -14,7 +15,6 @@ use pogo_sim::{
 };
 
 use super::{FailureHandler, Printer, SimArgs, SimError, failures::shrink_failure};
-use crate::verdict::Verdict;
 
 pub(super) fn print(plan: &Plan) -> io::Result<()> {
     io::stdout().lock().write_all(plan.to_string().as_bytes())
@@ -25,7 +25,7 @@ pub(super) fn run(
     path: &Path,
     args: &SimArgs,
     failures: &FailureHandler,
-) -> Result<Verdict, SimError> {
+) -> Result<ExitCode, SimError> {
     let text = fs::read_to_string(path)
         .map_err(|source| SimError::Read { path: path.to_owned(), source })?;
     let plan: Plan =
@@ -40,7 +40,7 @@ pub(super) fn run(
         }
         printer.single(outcome)?;
     }
-    let Some(failure) = Failure::of(case, ran) else { return Ok(Verdict::Kept) };
+    let Some(failure) = Failure::of(case, ran) else { return Ok(ExitCode::SUCCESS) };
     // The plan is already saved, so spend time shrinking it only on request.
     let report = if args.shrink {
         let small = shrink_failure(&failure, &mut || false);
@@ -49,7 +49,7 @@ pub(super) fn run(
         failures.report_saved(failure, PathBuf::from(path))
     };
     printer.violation(&report)?;
-    Ok(Verdict::Broken)
+    Ok(ExitCode::FAILURE)
 }
 
 /// Prints the trace. If `child` is given, omits the events of other children.

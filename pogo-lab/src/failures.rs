@@ -7,12 +7,9 @@ use std::{
 };
 
 use pogo_core::shell::ShellWord;
-use pogo_sim::{
-    runner::{Failure, PANIC},
-    shrink,
-};
+use pogo_sim::runner::{Failure, PANIC};
 
-use super::Build;
+use super::{Build, shrink};
 
 /// Settings for shrinking and saving failing plans.
 #[derive(Debug)]
@@ -80,7 +77,7 @@ pub(super) fn shrink_failure(
         panic::set_hook(Box::new(|_| {}));
         hook
     });
-    let small = failure.shrunk(&mut || interrupted() || until <= Instant::now());
+    let small = shrink::shrunk(failure, &mut || interrupted() || until <= Instant::now());
     if let Some(hook) = hook {
         panic::set_hook(hook);
     }

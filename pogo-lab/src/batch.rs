@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     num::{NonZeroU64, NonZeroUsize},
     ops::Range,
+    process::ExitCode,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -11,11 +12,9 @@ use std::{
     time::Instant,
 };
 
-use pogo_http::clock::thread_cpu;
 use pogo_sim::runner::{self, Cases, Failure, Run, Settings, Source, run_cases};
 
-use super::{FailureHandler, Printer, SimError, failures::shrink_failure};
-use crate::verdict::Verdict;
+use super::{FailureHandler, Printer, SimError, clock::thread_cpu, failures::shrink_failure};
 
 /// The seeds to simulate and the settings for reporting their results.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ struct Outcome {
 }
 
 impl Batch {
-    pub(super) fn run(mut self) -> Result<Verdict, SimError> {
+    pub(super) fn run(mut self) -> Result<ExitCode, SimError> {
         let settings = Settings {
             seeds: self.seeds.clone(),
             jobs: self.jobs,
@@ -101,7 +100,7 @@ impl Batch {
         Ok(small)
     }
 
-    fn conclude(&mut self, sum: &runner::Batch) -> Result<Verdict, SimError> {
+    fn conclude(&mut self, sum: &runner::Batch) -> Result<ExitCode, SimError> {
         self.printer.clear()?;
         let is_random = matches!(self.cases.source, Source::Cluster);
         let missing = if self.coverage && is_random { sum.coverage.missing() } else { Vec::new() };
@@ -111,7 +110,7 @@ impl Batch {
         let is_complete = sum.seeds == self.seeds.end - self.seeds.start;
         self.printer.summary(sum, is_complete, self.failures.build)?;
         let passed = sum.violations == 0 && missing.is_empty();
-        Ok(if passed { Verdict::Kept } else { Verdict::Broken })
+        Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
@@ -165,7 +164,7 @@ mod tests {
             },
             printer: Printer::new(true),
         };
-        assert_eq!(batch.run().unwrap(), Verdict::Broken);
+        assert_eq!(batch.run().unwrap(), ExitCode::FAILURE);
         let mut sizes: Vec<(String, usize)> = fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| {

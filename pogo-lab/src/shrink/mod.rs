@@ -9,17 +9,45 @@ mod failure_signature;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use pogo_sim::{
+    invariant::Violation,
+    plan::Plan,
+    runner::{Case, Failure},
+};
+
 use self::{editable_plan::Draft, failure_signature::FailureSignature};
-use crate::{invariant::Violation, plan::Plan};
 
 /// The default time limit for shrinking a plan.
-pub const BUDGET: Duration = Duration::from_secs(5);
+pub(crate) const BUDGET: Duration = Duration::from_secs(5);
+
+/// Shrinks the plan of `failure` while it violates the same invariant for the same kind of child.
+///
+/// Returns `None` if the plan alone does not reproduce the failure.
+pub(crate) fn shrunk(failure: &Failure, is_over: &mut dyn FnMut() -> bool) -> Option<Failure> {
+    if !failure.is_in_plan() {
+        return None;
+    }
+
+    let case = |plan: &Plan| Case {
+        plan: plan.clone(),
+        scenario: failure.scenario,
+        mode: failure.mode,
+        check: None,
+    };
+    let mut breaks = |plan: &Plan| match case(plan).run_caught(false) {
+        Ok(outcome) => outcome.violation.map(|(_, violation)| violation),
+        Err(violation) => Some(violation),
+    };
+
+    let plan = shrink(&failure.plan, &failure.violation, &mut breaks, is_over);
+    Failure::of(case(&plan), case(&plan).run_caught(false))
+}
 
 /// Returns a minimized version of `plan` that still fails like `violation`.
 ///
 /// `run` executes a candidate and returns its violation. Shrinking stops early once `is_over`
 /// returns `true`.
-pub fn shrink(
+fn shrink(
     plan: &Plan,
     violation: &Violation,
     run: &mut dyn FnMut(&Plan) -> Option<Violation>,

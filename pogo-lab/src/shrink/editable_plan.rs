@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::{Options, Plan};
+use pogo_sim::plan::{Options, Plan};
 
 /// A plan split into options and words. Edits may make it invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -34,72 +34,72 @@ use pogo_sim::{
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
 #[expect(clippy::struct_excessive_bools, reason = "these are independent flags")]
-pub(crate) struct SimArgs {
+pub struct SimArgs {
     /// Seeds to run: N, A..B (excluding B) or A..=B [default: 0..1000; unlimited with --minutes]
     #[arg(long, value_name = "A..B")]
-    pub seeds: Option<Span>,
+    pub(crate) seeds: Option<Span>,
     /// Stop after this many minutes of real time
     #[arg(long, value_name = "M", value_parser = minutes, allow_hyphen_values = true)]
-    pub minutes: Option<Duration>,
+    pub(crate) minutes: Option<Duration>,
     /// Members per cluster: a number, or a range to pick from at random [default: 2..=7]
     #[arg(long, value_name = "N|A..B")]
-    pub nodes: Option<Span>,
+    pub(crate) nodes: Option<Span>,
     /// Children per cluster: a number, or a range to pick from at random [default: 5..=40]
     #[arg(long, value_name = "N|A..B")]
-    pub children: Option<Span>,
+    pub(crate) children: Option<Span>,
     /// Virtual seconds of faults and client requests per run, excluding recovery
     #[arg(long, value_name = "S", default_value_t = super::SECONDS, value_parser = value_parser!(u64).range(1..=86_400))]
-    pub seconds: u64,
+    pub(crate) seconds: u64,
     /// Exclusivity mode of the children [default: cycle through all modes]
     #[arg(long, value_enum, ignore_case = true)]
-    pub mode: Option<Mode>,
+    pub(crate) mode: Option<Mode>,
     /// Backend to simulate: hub (in-memory), store (a model of etcd or Redis) or gossip [default:
     /// cycle through all backends]
     #[arg(long, value_name = "BACKEND", value_parser = backend)]
-    pub backend: Option<BackendKind>,
+    pub(crate) backend: Option<BackendKind>,
     /// Run a named scenario instead of random clusters
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "children", "mode"])]
-    pub scenario: Option<String>,
+    pub(crate) scenario: Option<String>,
     /// Run small plans, and judge them only by what users see: core (singletons), placement (also
     /// groups and limits), available (no locks) or data-loss (the store is wiped or restored)
     #[arg(long, value_name = "NAME", value_parser = profile, conflicts_with_all = ["nodes", "children", "seconds", "mode", "scenario"])]
-    pub profile: Option<Profile>,
+    pub(crate) profile: Option<Profile>,
     /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N")]
-    pub jobs: Option<NonZeroUsize>,
+    pub(crate) jobs: Option<NonZeroUsize>,
     /// Run every seed twice and compare the traces [default: one seed in 100]
     #[arg(long)]
-    pub check_determinism: bool,
+    pub(crate) check_determinism: bool,
     /// Report which tracked states were reached, and what each invariant checked and excused; with 2,000 seeds or more, fail if
     /// a state was missed
     #[arg(long)]
-    pub coverage: bool,
+    pub(crate) coverage: bool,
     /// Save failing plans without shrinking them
     #[arg(long)]
-    pub no_shrink: bool,
+    pub(crate) no_shrink: bool,
     /// Shrink failing plans to a minimal reproduction (the default, except with --plan)
     #[arg(long, overrides_with = "no_shrink")]
-    pub shrink: bool,
+    pub(crate) shrink: bool,
     /// Directory for failing plans; created on the first failure
     #[arg(long, value_name = "DIR", default_value = "failing-plans")]
-    pub save: PathBuf,
+    pub(crate) save: PathBuf,
     /// Print the plan for the first seed without running it
     #[arg(long, conflicts_with_all = ["minutes", "json", "coverage"])]
-    pub print: bool,
+    pub(crate) print: bool,
     /// Replay the plan in this file
     #[arg(
         long,
         value_name = "FILE",
         conflicts_with_all = ["seeds", "minutes", "nodes", "children", "mode", "backend", "scenario", "profile", "jobs", "print", "coverage"]
     )]
-    pub plan: Option<PathBuf>,
+    pub(crate) plan: Option<PathBuf>,
     /// With --plan, print the event trace of one child, or of all children if none is given
     #[arg(long, value_name = "CHILD", num_args = 0..=1, requires = "plan", conflicts_with = "json")]
     #[expect(clippy::option_option, reason = "clap's type for a flag with an optional value")]
-    pub trace: Option<Option<String>>,
+    pub(crate) trace: Option<Option<String>>,
     /// Print JSON lines: one object per violation, then a summary
     #[arg(long)]
-    pub json: bool,
+    pub(crate) json: bool,
 }
 
 /// The exclusivity mode of the simulated children.

@@ -1,8 +1,7 @@
 //! Decides whether two failures show the same bug.
 
 use pogo_core::{id::ChildId, spec::Exclusivity};
-
-use crate::{
+use pogo_sim::{
     invariant::Violation,
     plan::{ChildPlan, Plan},
 };

@@ -1,15 +1,21 @@
-//! `pogo sim`: simulates clusters in virtual time and checks invariants.
+//! Implementation of `pogo sim`, which searches the simulator's seeds for violations and shrinks the failing plans.
+//!
+//! This library is internal, and exports only what the `pogo` binary uses. To test an application under faults, depend
+//! on `pogo-sim`.
 
 mod batch;
+mod clock;
 mod failures;
 mod options;
 mod output;
+mod shrink;
 mod single_plan;
 
 use std::{
     io,
     num::{NonZeroU64, NonZeroUsize},
     path::PathBuf,
+    process::ExitCode,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,10 +30,8 @@ use pogo_sim::{
     scenario,
 };
 
-pub(crate) use self::options::{SimArgs, Span};
-use self::{batch::Batch, failures::FailureHandler, output::Printer};
-pub(crate) use crate::program::Build;
-use crate::{interrupts::Interrupts, verdict::Verdict};
+pub use self::options::SimArgs;
+use self::{batch::Batch, failures::FailureHandler, options::Span, output::Printer};
 
 /// The default cluster size.
 const NODES: Span = Span { first: 2, last: 7 };
@@ -39,9 +43,18 @@ const SEEDS: Span = Span { first: 0, last: 999 };
 const MAX_NODES: u64 = 200;
 const MAX_CHILDREN: u64 = 100_000;
 
+/// Version information included in reports.
+#[derive(Debug, Clone, Copy)]
+struct Build {
+    /// The Pogo version.
+    version: &'static str,
+    /// The commit hash, if it was supplied at build time.
+    commit: Option<&'static str>,
+}
+
 /// An error that prevented the simulation from starting or finishing.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SimError {
+pub enum SimError {
     /// The scenario name is unknown.
     #[error("unknown scenario {name:?}: choose one of {}", names.join(", "))]
     Scenario {
@@ -99,25 +112,34 @@ pub(crate) enum SimError {
 
 impl SimError {
     /// Returns whether the arguments were invalid, in which case nothing was simulated.
-    pub(crate) const fn is_usage(&self) -> bool {
+    pub const fn is_usage(&self) -> bool {
         !matches!(self, Self::System(_))
     }
 }
 
-/// Runs `pogo sim` and prints the results.
+/// Runs `pogo sim`, prints the results and returns the exit code. Reports name `commit`, if it is given.
+///
+/// `listen` is called just before a search of seeds begins, and the search ends early once its future completes. It is
+/// not called to print or replay a plan, so a signal handler that it installs does not affect those.
 ///
 /// # Errors
 /// Returns [`SimError`] if the arguments or the plan file are invalid, or if output fails.
-pub(crate) async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
+pub async fn run<Interrupt: Future<Output = ()>>(
+    args: SimArgs,
+    commit: Option<&'static str>,
+    listen: impl FnOnce() -> io::Result<Interrupt>,
+) -> Result<ExitCode, SimError> {
     let failures = FailureHandler {
         dir: args.save.clone(),
         shrinks: !args.no_shrink,
         sizes: sizes(&args),
-        build,
+        build: Build { version: env!("CARGO_PKG_VERSION"), commit },
     };
+
     if let Some(path) = &args.plan {
         return single_plan::run(path, &args, &failures);
     }
+
     let cases = cases(&args)?;
     let seeds = args.seeds.unwrap_or(match args.minutes {
         Some(_) => Span { first: 0, last: u64::MAX - 1 },
@@ -125,9 +147,10 @@ pub(crate) async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError
     });
     if args.print {
         single_plan::print(&cases.case(seeds.first).plan)?;
-        return Ok(Verdict::Kept);
+        return Ok(ExitCode::SUCCESS);
     }
-    let mut interrupts = Interrupts::listen()?;
+
+    let interrupt = listen()?;
     let interrupted = Arc::new(AtomicBool::new(false));
     let batch = Batch {
         cases,
@@ -140,12 +163,14 @@ pub(crate) async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError
         failures,
         printer: Printer::new(args.json),
     };
+
     // Simulation is CPU-bound, so keep it off the async runtime.
     let mut batch = tokio::task::spawn_blocking(|| batch.run());
-    let done = loop {
-        tokio::select! {
-            done = &mut batch => break done,
-            () = interrupts.next() => interrupted.store(true, Ordering::Relaxed),
+    let done = tokio::select! {
+        done = &mut batch => done,
+        () = interrupt => {
+            interrupted.store(true, Ordering::Relaxed);
+            batch.await
         }
     };
     done.map_err(|error| SimError::System(io::Error::other(error)))?

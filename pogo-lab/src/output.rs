@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_core::time::Timestamp;
 use pogo_sim::{
     coverage::Coverage,
     runner::{Batch, Failure, Tally},
@@ -233,7 +234,7 @@ fn violation_json(report: &Report) -> String {
         "law": violation.law,
         "what": violation.what,
         "child": violation.child.as_ref().map(ToString::to_string),
-        "at_ms": at.since(pogo::backend::time::Timestamp::ZERO).as_millis(),
+        "at_ms": at.since(Timestamp::ZERO).as_millis(),
         "scenario": scenario,
         "mode": mode.name(),
         "backend": plan.options.backend.to_string(),
