@@ -5,7 +5,7 @@
 # usage: scripts/postgres_bench.sh PROGRAM [CHILDREN [TRIALS]]
 set -euo pipefail
 
-program=${1:?give the path of a pogo program with all backends}
+program=${1:?give the path of a pogo program with the feature full}
 children=${2:-10000}
 trials=${3:-3}
 IDLE_MEMBERS=30

@@ -5,7 +5,7 @@
 # usage: [BASELINE=PROGRAM] scripts/sharded_bench.sh PROGRAM [FLAGS OF `pogo bench`...]
 set -euo pipefail
 
-program=${1:?give the path of a pogo program with the PostgreSQL backend}
+program=${1:?give the path of a pogo program with the features bench and postgres}
 shift
 if [[ $# -eq 0 ]]; then set -- --rows 10000000 --children 6000 --callers 64; fi
 

@@ -84,7 +84,7 @@ tests:
 
 soak tier only:
   search      the simulator and the random tests with new seeds; saves each failing plan
-  demo        the README's first command builds, and both demos lose nothing
+  demo        the README's first command builds without bench and sim, and both demos lose nothing
   versions    the Redis and PostgreSQL tests, including the conformance suite, on current releases
   upgrade     a cluster of the last release is upgraded and rolled back, on every backend
   mutants     the simulator and the backend tests detect every mutant

@@ -31,7 +31,7 @@ read -ra flags <<<"${RUSTFLAGS:-}"
 build() {
     local all=("${flags[@]}" -Cllvm-args=-disable-vp "$@") IFS=$'\x1f'
     CARGO_ENCODED_RUSTFLAGS="${all[*]}" CARGO_PROFILE_RELEASE_LTO=fat \
-        cargo build --locked --release --package pogo-cli --bin pogo --target "$host" --target-dir "$folder" "${options[@]}" >&2
+        cargo build --locked --release --package pogo-cli --features bench --bin pogo --target "$host" --target-dir "$folder" "${options[@]}" >&2
 }
 
 # A bench kills its agents, so they count right into their files (`%c`). For that the counters must be movable, and

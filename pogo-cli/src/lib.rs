@@ -19,6 +19,10 @@ mod keygen;
 mod lab;
 mod log_backlog;
 mod run_log;
+#[cfg_attr(
+    not(feature = "bench"),
+    expect(dead_code, reason = "only the benchmarks read some results")
+)]
 mod run_tracker;
 mod schema;
 mod verdict;

@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "bench")]
+use crate::lab::bench::{self, BenchArgs};
 use crate::{
     agent::{self, AgentArgs, AgentError, Departure},
     client::{self, Answered, ClientCommand, ClientError},
@@ -21,10 +23,7 @@ use crate::{
     init::{self, InitArgs},
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
-    lab::{
-        bench::{self, BenchArgs},
-        demo::{self, DemoArgs},
-    },
+    lab::demo::{self, DemoArgs},
     schema::{self, SchemaArgs},
     text::{is_unset, printable_lines, without_passwords},
     verdict::Verdict,
@@ -86,6 +85,14 @@ enum Command {
     Completions(CompletionsArgs),
 }
 
+/// Not in this build; needs the Cargo feature `bench`
+#[cfg(not(feature = "bench"))]
+#[derive(Debug, clap::Args)]
+struct BenchArgs {
+    #[arg(hide = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
 /// Not in this build; needs the Cargo feature `sim`
 #[cfg(not(feature = "sim"))]
 #[derive(Debug, clap::Args)]
@@ -121,10 +128,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Bench(args) => match run(bench::run(args)) {
-            Ok(verdict) => exit_code(verdict),
-            Err(error) => fail(&error, error.is_usage()),
-        },
+        Command::Bench(args) => benchmark(args),
         Command::Sim(args) => simulate(args, commit),
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Dashboard(target) => client_exit_code(run(client::dashboard::run(target))),
@@ -166,6 +170,20 @@ fn print_schema(args: &SchemaArgs) -> ExitCode {
         Ok(Err(error)) => fail(&error, false),
         Err(error) => fail(&error, true),
     }
+}
+
+#[cfg(feature = "bench")]
+fn benchmark(args: BenchArgs) -> ExitCode {
+    match run(bench::run(args)) {
+        Ok(verdict) => exit_code(verdict),
+        Err(error) => fail(&error, error.is_usage()),
+    }
+}
+
+#[cfg(not(feature = "bench"))]
+fn benchmark(_args: BenchArgs) -> ExitCode {
+    print_error("this program was built without the benchmarks: build it with --features bench");
+    ExitCode::from(USAGE)
 }
 
 #[cfg(feature = "sim")]

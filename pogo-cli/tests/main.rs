@@ -3,12 +3,14 @@
 #[cfg(test)]
 mod agent;
 #[cfg(test)]
+#[cfg(feature = "bench")]
 mod bench;
 #[cfg(test)]
 mod demo;
 #[cfg(test)]
 mod service_monitor_probes;
 #[cfg(test)]
+#[cfg(feature = "sim")]
 mod sim;
 
 /// Serializes tests that start a cluster. Concurrent clusters compete for CPU, and an agent that is

@@ -115,11 +115,18 @@ stage_package() {
 }
 
 stage_demo() {
-    local command failovers summary children running lost duplicates
+    local command name refusal failovers summary children running lost duplicates
     read -ra command < <(grep -m 1 '^cargo run .* -- demo$' README.md)
     # The command must work without protoc, and with the settings of its own profile.
     export PROTOC=false
     unset CARGO_PROFILE_DEV_CODEGEN_UNITS RUSTC_WORKSPACE_WRAPPER
+
+    # Only this stage runs a program that lacks these commands.
+    for name in bench sim; do
+        if refusal=$("${command[@]:0:${#command[@]}-1}" "$name" --json 2>&1); then return 1; fi
+        grep -F -- "build it with --features $name" <<<"$refusal" || { echo "$refusal"; return 1; }
+    done
+
     # This demo fails if the total of its wallets changes.
     "${command[@]}" --wallets --kill-every 6s --for 20s --json | tail -n 1
     "${command[@]}" --nodes 3 --children 300 --kill-every 4s --for 20s --json | tee "$LOGS/demo.json"

@@ -179,6 +179,15 @@ fn demo_compiles_only_what_it_runs() {
 }
 
 #[test]
+fn default_install_compiles_no_simulator() {
+    let reached = dependencies(&["-p", "pogo-cli", "-e", "normal"]);
+
+    for name in ["pogo-lab", "pogo-sim"] {
+        assert!(!reached.contains(name), "a default `cargo install` compiles {name}");
+    }
+}
+
+#[test]
 fn plain_cargo_test_and_hello_compile_no_optional_backend() {
     for options in [&[][..], &["-p", "pogo-examples"]] {
         let reached = dependencies(options);

@@ -132,10 +132,13 @@ fn every_command_has_help() {
         let output = pogo(&words).arg("--help").output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success() && text.contains("Usage: pogo"), "{name}: {text}");
-        assert!(
-            matches!(name, "completions" | "keygen") || text.contains("--json"),
-            "{name}: {text}"
-        );
+        let expected = match name {
+            "completions" | "keygen" => None,
+            "bench" if cfg!(not(feature = "bench")) => Some("needs the Cargo feature `bench`"),
+            "sim" if cfg!(not(feature = "sim")) => Some("needs the Cargo feature `sim`"),
+            _ => Some("--json"),
+        };
+        assert!(expected.is_none_or(|expected| text.contains(expected)), "{name}: {text}");
         assert_eq!(pogo(&words).arg("--no-such-flag").output().unwrap().status.code(), Some(2));
     }
 }
@@ -150,6 +153,7 @@ fn help_names_settings_and_side_effects() {
         ("restart", "runs again"),
         ("stop", "unless it gets --delete-state"),
         ("trigger", "<ID>  Child id"),
+        #[cfg(feature = "sim")]
         ("sim", "checks invariants and promises\n"),
     ] {
         assert!(help(name).contains(expected), "{name}: {expected}");

@@ -94,6 +94,7 @@ fn invalid_value_error_names_the_cause() {
         (&["start", "a", "--kind", "idle", "--grace", long], &["a year"]),
         (&["demo", "--for", long], &["a year"]),
         (&["demo", "--kill-every", "soon"], &["\"500ms\", \"5s\" or \"2m\""]),
+        #[cfg(feature = "bench")]
         (&["bench", "--scenario", "idle", "--for", long], &["a year"]),
     ] {
         let text = refusal(&mut pogo(args));
