@@ -10,9 +10,9 @@ use futures_util::{Stream, stream::BoxStream};
 use pogo_core::membership::{Event, Health};
 use tokio::time::{Sleep, sleep_until};
 
-use super::{published_key, roster::Roster};
+use super::{roster::Roster, version_suffix::VersionSuffix};
 
-/// Passes on the store's events, without the published keys.
+/// Passes on the store's events, without the suffixes of the versions.
 pub(super) struct Feed {
     events: BoxStream<'static, Event>,
     roster: Arc<Roster>,
@@ -39,7 +39,12 @@ impl Feed {
     fn observe(&mut self, event: &mut Event) {
         match event {
             Event::MemberUp(info) => {
-                self.roster.member_up(&info.id, published_key::take(&mut info.metadata));
+                let (version, suffix) = VersionSuffix::parse(&info.metadata.version);
+                let length = version.len();
+                if length < info.metadata.version.len() {
+                    Arc::make_mut(&mut info.metadata).version.truncate(length);
+                }
+                self.roster.member_up(&info.id, suffix.key);
             }
             Event::MemberDown(id, _) => self.roster.member_down(id),
             Event::Reset { .. } => {

@@ -14,12 +14,12 @@ mod credentials;
 mod feed;
 mod listener;
 mod presence;
-mod published_key;
 mod revocable;
 mod roster;
 #[cfg(test)]
 mod tests;
 mod url;
+mod version_suffix;
 mod watch;
 
 use std::{
@@ -49,6 +49,7 @@ use self::{
     listener::{Listener, describe_bind_error},
     presence::CallPresence,
     roster::Roster,
+    version_suffix::VersionSuffix,
     watch::{
         Watch,
         hold::{HoldSettings, HoldTasks},
@@ -56,7 +57,7 @@ use self::{
             Proofs,
             markers::{self, Markers},
         },
-        view::{self, SharedView, View},
+        view::{SharedView, View},
     },
 };
 use crate::{local_address::THIS, proof::marker::Marker};
@@ -317,15 +318,12 @@ impl Calls {
         let (roster, view) = lock(&self.rosters).entry(member).or_insert_with(new_roster).clone();
 
         let endpoint = self.endpoint(config, &join.cluster, servers, roster, view).await?;
-        if let Some((listener, ..)) = &endpoint.listener
-            && let Some(key) = listener.credentials.public_key()
-        {
-            published_key::append(&mut join.metadata, &key);
-        }
-
         let on_ring = config.filter(|config| config.expels && endpoint.listener.is_some());
         let ring = on_ring.map(|config| HoldSettings::new(join, config.effective_failover(ttl)));
-        view::advertise(&mut join.metadata, ring.is_some());
+
+        let listener = endpoint.listener.as_ref();
+        let key = listener.and_then(|(listener, ..)| listener.credentials.public_key());
+        VersionSuffix { key, is_on_ring: ring.is_some() }.append_to(&mut join.metadata.version);
 
         let is_client = join.metadata.role() == Role::Client;
         let marker = on_ring.filter(|_| !is_client).and_then(|_| {
@@ -477,9 +475,8 @@ impl CallEndpoint {
         });
 
         let view = self.view.clone();
-        let events = session.events.map(move |mut event| {
-            view.send_if_modified(|it| it.observe(&mut event));
-            event
+        let events = session.events.inspect(move |event| {
+            view.send_if_modified(|view| view.observe(event));
         });
 
         session.events = Box::pin(Feed::new(events.boxed(), Arc::clone(&self.roster)));

@@ -73,7 +73,7 @@ fn rejoined_peer() -> MemberId {
 
 fn up(id: MemberId, key: PublicKey) -> Event {
     let mut metadata = MemberMetadata::default();
-    published_key::append(&mut metadata, &key);
+    VersionSuffix { key: Some(key), is_on_ring: false }.append_to(&mut metadata.version);
 
     Event::MemberUp(MemberInfo { id, status: MemberStatus::Active, metadata: Arc::new(metadata) })
 }

@@ -10,13 +10,14 @@ use pogo_backend::guardian::trusts_counters;
 use pogo_core::{
     id::{BootId, MemberId},
     membership::{
-        CALLS_ADDRESS, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate, Role,
+        CALLS_ADDRESS, Event, Health, MemberInfo, MemberStatus, OwnedUpdate, Role,
         holds::HoldStatus,
     },
 };
 use tokio::{sync::watch, time::Instant};
 
 use super::hold::Obstacle;
+use crate::calls::version_suffix::VersionSuffix;
 
 /// The number of members that watch each member.
 const WATCHERS: usize = 2;
@@ -25,27 +26,7 @@ pub(super) const IMMUNITY: Duration = Duration::from_secs(60);
 /// A proof of death may be forgotten after this time, unless the feed lists the process.
 const PROOF_RETENTION: Duration = Duration::from_hours(1);
 
-/// The suffixes of the application version with which a member announces whether it is on the ring. 0.8.0 expels
-/// no member while one lacks both.
-const ON_RING: &str = " expel:yes";
-const OFF_RING: &str = " expel:no";
-
 pub(in crate::calls) type SharedView = watch::Sender<View>;
-
-/// Appends the announcement in the same way as a [public key](crate::calls::published_key), and after it.
-pub(in crate::calls) fn advertise(metadata: &mut MemberMetadata, is_on_ring: bool) {
-    metadata.version.push_str(if is_on_ring { ON_RING } else { OFF_RING });
-}
-
-/// Removes the announcement, if there is one, and returns whether the member is on the ring.
-fn take_advertisement(metadata: &mut Arc<MemberMetadata>) -> bool {
-    let suffix = [ON_RING, OFF_RING].into_iter().find(|suffix| metadata.version.ends_with(suffix));
-    let Some(suffix) = suffix else { return false };
-
-    let length = metadata.version.len() - suffix.len();
-    Arc::make_mut(metadata).version.truncate(length);
-    suffix == ON_RING
-}
 
 /// A session to watch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,9 +77,9 @@ impl View {
         self.last_session_error = None;
     }
 
-    /// Applies an event, and removes the announcement from it. Returns whether the view may have changed.
+    /// Applies an event as the store has sent it. Returns whether the view may have changed.
     #[expect(clippy::wildcard_enum_match_arm, reason = "shared records do not affect the view")]
-    pub(in crate::calls) fn observe(&mut self, event: &mut Event) -> bool {
+    pub(in crate::calls) fn observe(&mut self, event: &Event) -> bool {
         match event {
             Event::MemberUp(info) => self.member_up(info),
             Event::MemberDown(id, _) => self.member_down(id),
@@ -127,8 +108,8 @@ impl View {
         self.last_session_error = self.last_store_error;
     }
 
-    fn member_up(&mut self, info: &mut MemberInfo) {
-        let is_on_ring = take_advertisement(&mut info.metadata);
+    fn member_up(&mut self, info: &MemberInfo) {
+        let (_, VersionSuffix { is_on_ring, .. }) = VersionSuffix::parse(&info.metadata.version);
 
         if !self.lists(&info.id) {
             let peer = Peer { id: info.id.clone(), is_on_ring, address: None, is_settled: false };

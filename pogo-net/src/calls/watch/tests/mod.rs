@@ -28,8 +28,9 @@ use tokio::time::timeout;
 
 use super::{
     challenge::Challenger,
-    view::{self, SharedView, View},
+    view::{SharedView, View},
 };
+use crate::calls::version_suffix::VersionSuffix;
 
 const TTL: Duration = Duration::from_secs(15);
 
@@ -62,7 +63,7 @@ impl Store {
         for (at, (sender, view)) in self.feeds.iter().enumerate() {
             if !matches!(event, Event::Owned(owner, _) if *owner == id(at)) {
                 sender.send(FeedItem::Event(event.clone()));
-                view.send_if_modified(|it| it.observe(&mut event.clone()));
+                view.send_if_modified(|it| it.observe(event));
             }
         }
     }
@@ -71,7 +72,7 @@ impl Store {
     fn add(&self, id: MemberId, is_on_ring: Option<bool>) {
         let mut metadata = MemberMetadata::default();
         if let Some(is_on_ring) = is_on_ring {
-            view::advertise(&mut metadata, is_on_ring);
+            VersionSuffix { key: None, is_on_ring }.append_to(&mut metadata.version);
         }
 
         let status = MemberStatus::Active;

@@ -29,9 +29,12 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::calls::watch::{
-    hold::{Context, guardian::guard_members, member::hold},
-    view::{self, Target, View},
+use crate::calls::{
+    version_suffix::VersionSuffix,
+    watch::{
+        hold::{Context, guardian::guard_members, member::hold},
+        view::{Target, View},
+    },
 };
 
 pub(super) const TTL: Duration = Duration::from_secs(15);
@@ -86,22 +89,22 @@ impl State {
     fn remove(&mut self, at: usize) {
         self.counters.remove(&at);
         for context in self.contexts.values() {
-            emit(context, Event::MemberDown(id(at), DownReason::Failed));
+            emit(context, &Event::MemberDown(id(at), DownReason::Failed));
         }
     }
 }
 
-fn emit(context: &Context, mut event: Event) {
-    context.view.send_if_modified(|view| view.observe(&mut event));
+fn emit(context: &Context, event: &Event) {
+    context.view.send_if_modified(|view| view.observe(event));
 }
 
 fn introduce(context: &Context, at: usize, status: MemberStatus) {
     let mut metadata = MemberMetadata::default();
-    view::advertise(&mut metadata, true);
-    emit(context, Event::MemberUp(MemberInfo { id: id(at), status, metadata: metadata.into() }));
+    VersionSuffix { key: None, is_on_ring: true }.append_to(&mut metadata.version);
+    emit(context, &Event::MemberUp(MemberInfo { id: id(at), status, metadata: metadata.into() }));
 
     let address = OwnedUpdate { key: Key::new(CALLS_ADDRESS), value: Some("host:1".into()) };
-    emit(context, Event::Owned(id(at), vec![address]));
+    emit(context, &Event::Owned(id(at), vec![address]));
 }
 
 #[derive(Debug)]
@@ -296,7 +299,7 @@ impl Cluster {
             introduce(&state.contexts[other], at, MemberStatus::Active);
         }
         drop(state);
-        emit(&context, Event::Synced);
+        emit(&context, &Event::Synced);
 
         let failover = Duration::from_secs(failover_seconds);
         let holding = (!failover.is_zero()).then(|| {

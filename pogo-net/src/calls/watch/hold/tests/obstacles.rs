@@ -16,8 +16,8 @@ fn has_hold(cluster: &Cluster) -> bool {
 }
 
 fn report_store_error(cluster: &Cluster, member: usize) {
-    let mut event = Event::Health(Health::Healthy);
-    cluster.context(member).view.send_if_modified(|view| view.observe(&mut event));
+    let event = Event::Health(Health::Healthy);
+    cluster.context(member).view.send_if_modified(|view| view.observe(&event));
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ async fn store_error_of_an_earlier_session_is_no_obstacle() {
 
     cluster.context(1).view.send_modify(|view| {
         view.begin_session();
-        view.observe(&mut Event::Synced);
+        view.observe(&Event::Synced);
     });
     cluster.run_for(F * 2).await;
     cluster.kill(0);
