@@ -5,16 +5,13 @@
 use std::collections::BTreeMap;
 
 use pogo_core::{
-    id::ChildId,
     membership::MissingProof,
     node::{Inspect, Signal},
 };
 
-use super::reachability::{number, own_name};
+use super::{member_report::MemberReport, reachability::own_name};
 use crate::handle::{signals::raise, supervisor::Supervisor};
 
-/// The recipient of a signal is this prefix and the reason. It is not a real child.
-const PREFIX: &str = "@no-proof/";
 /// The number of members that a notice names.
 const MAX_NAMES: usize = 5;
 
@@ -31,22 +28,21 @@ pub(super) async fn report(member: &Supervisor<()>, mut reasons: MissingProof) {
 }
 
 async fn signal(member: &Supervisor<()>, reason: Option<&str>) -> Option<Signal> {
-    let child = ChildId::new(format!("{PREFIX}{}", reason?)).ok()?;
-    Some(Signal { child, number: number(&own_name(member).await?) })
+    MemberReport::MissingProof(reason?).encode(&own_name(member).await?)
 }
 
 /// Returns one notice for each reason that live members report.
 pub fn proof_notices(node: Inspect<'_>) -> Vec<String> {
     let signals = node.signals();
-    let reasons: BTreeMap<u64, &str> = signals
-        .iter()
-        .filter_map(|signal| Some((signal.number, signal.child.as_str().strip_prefix(PREFIX)?)))
-        .collect();
 
     let mut members_by_reason = BTreeMap::<&str, Vec<String>>::new();
     for member in node.members() {
-        if let Some(reason) = reasons.get(&number(&member.id.name)) {
-            members_by_reason.entry(*reason).or_default().push(member.id.name.to_string());
+        let reports = MemberReport::about(&member.id.name, &signals);
+        let reason = reports.into_iter().rev().find_map(|report| {
+            if let MemberReport::MissingProof(reason) = report { Some(reason) } else { None }
+        });
+        if let Some(reason) = reason {
+            members_by_reason.entry(reason).or_default().push(member.id.name.to_string());
         }
     }
 

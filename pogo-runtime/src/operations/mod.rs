@@ -11,6 +11,7 @@ pub(super) mod declared;
 pub(super) mod deploy_records;
 pub(super) mod list_sources;
 pub(super) mod loss;
+pub(super) mod member_report;
 pub(super) mod missing_proof;
 pub(super) mod mode_changes;
 pub(super) mod poll_requests;

@@ -4,38 +4,36 @@
 //! members that calls have needed, so a cluster without calls needs no connections. A signal carries each report to all
 //! members, because the operator may query any of them.
 
-use std::{collections::BTreeMap, future::pending, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    time::Duration,
+};
 
 use futures_util::future::{OptionFuture, join};
 use pogo_core::{
-    id::{ChildId, MemberName},
+    id::MemberName,
     invisible::Escaped,
     membership::{MissingProof, Suspects, Symptom},
-    node::{Inspect, Signal},
+    node::Inspect,
 };
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::missing_proof;
+use super::{member_report::MemberReport, missing_proof};
 use crate::{
     LOG,
-    child::reason::shorten,
     handle::{signals::raise, supervisor::Supervisor},
 };
 
-/// The recipient of a signal is this prefix and a description. It is not a real child.
-const PREFIX: &str = "@unreachable/";
 /// A member publishes only 64 signals, and triggers need them too.
 const MAX_REPORTS: usize = 8;
 const REDIAL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a member without a call port checks whether it needs one.
 const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The start of a report about failed calls. They are only a symptom, whereas the other reports name a cause.
-const FAILED_CALLS: &str = "calls from ";
 const EXITED: &str = "its process has probably exited, because it has closed its connections and refuses new ones; \
                       its children move once its lease expires, or sooner if it has `failover`";
 const SILENT: &str = "it has stopped answering, so it is frozen, overloaded or cut off; \
@@ -92,11 +90,13 @@ async fn report_suspects(member: &Supervisor<()>, mut suspects: Suspects) {
         let current = suspects.borrow_and_update().clone();
         reports.retain(|(suspect, symptom), _| current.get(suspect) == Some(symptom));
         for (suspect, symptom) in current.into_iter().take(MAX_REPORTS) {
-            let description = match symptom {
+            let cause = match symptom {
                 Symptom::Closed => EXITED,
                 Symptom::Silent => SILENT,
             };
-            let Some(signal) = signal(&suspect.name, description) else { continue };
+            let Some(signal) = MemberReport::Unreachable(cause).encode(&suspect.name) else {
+                continue;
+            };
             reports.entry((suspect, symptom)).or_insert_with(|| raise(member, signal));
         }
 
@@ -109,7 +109,7 @@ async fn report_suspects(member: &Supervisor<()>, mut suspects: Suspects) {
 /// Reports this member for as long as others may want to call it.
 async fn report_missing_port(member: &Supervisor<()>) {
     let Some(me) = own_name(member).await else { return };
-    let Some(signal) = signal(&me, NO_PORT) else { return };
+    let Some(signal) = MemberReport::Unreachable(NO_PORT).encode(&me) else { return };
 
     let kinds = &member.inner.kinds;
     let has_entity_kinds = kinds.sharded().next().is_some()
@@ -141,8 +141,8 @@ async fn report_failures(member: &Supervisor<()>) {
             failures.iter().filter(|(_, it)| it.is_lasting && !router.is_degraded())
         {
             let Some(me) = own_name(member).await else { continue };
-            let description = format!("{FAILED_CALLS}{me} fail: {}", failure.reason);
-            let Some(signal) = signal(callee, &description) else { continue };
+            let report = MemberReport::FailedCalls { caller: me.as_str(), reason: &failure.reason };
+            let Some(signal) = report.encode(callee) else { continue };
 
             match reports.get(callee) {
                 Some((raised, _)) if *raised == signal => continue,
@@ -174,15 +174,6 @@ fn warn(callee: &MemberName, reason: &str) {
     tracing::warn!(target: LOG, callee = %Escaped(callee), reason, "calls to another member fail");
 }
 
-fn signal(callee: &MemberName, description: &str) -> Option<Signal> {
-    let text = format!("{PREFIX}{description}").replace(char::is_control, " ");
-    Some(Signal { child: ChildId::new(shorten(text)).ok()?, number: number(callee) })
-}
-
-pub(super) fn number(callee: &MemberName) -> u64 {
-    xxh3_64(callee.as_str().as_bytes())
-}
-
 /// Returns the live members that any member reports, each with the most specific reason.
 pub fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberName, String)> {
     let members = node.members();
@@ -193,23 +184,29 @@ pub fn unreachable_members(node: Inspect<'_>) -> Vec<(MemberName, String)> {
     let signals = node.signals();
 
     let describe = |callee: MemberName| {
-        let number = number(&callee);
-        let matching = signals.iter().filter(|it| it.number == number);
-        let mut reports: Vec<_> =
-            matching.filter_map(|it| it.child.as_str().strip_prefix(PREFIX)).collect();
-        reports.sort_unstable();
-        reports.dedup();
-
-        if let Some(cause) = reports.iter().find(|report| !report.starts_with(FAILED_CALLS)) {
-            return Some((callee, (*cause).to_owned()));
-        }
-        let reason = match reports.as_slice() {
-            [] => return None,
-            [only] => (*only).to_owned(),
-            [first, ..] => format!("{first} ({} members cannot call it)", reports.len()),
-        };
+        let reason = most_specific_reason(MemberReport::about(&callee, &signals))?;
         Some((callee, reason))
     };
+    members.into_iter().filter_map(|member| describe(member.id.name)).collect()
+}
 
-    members.into_iter().filter_map(|it| describe(it.id.name)).collect()
+/// Prefers a cause to the failed calls, which are only its symptom.
+fn most_specific_reason(reports: Vec<MemberReport<'_>>) -> Option<String> {
+    let mut causes = BTreeSet::new();
+    let mut symptoms = BTreeSet::new();
+    for report in reports {
+        if let MemberReport::Unreachable(cause) = report {
+            causes.insert(cause);
+        } else if let MemberReport::FailedCalls { caller, reason } = report {
+            symptoms.insert(format!("calls from {caller} fail: {reason}"));
+        }
+    }
+
+    if let Some(cause) = causes.pop_first() {
+        return Some(cause.to_owned());
+    }
+
+    let count = symptoms.len();
+    let first = symptoms.pop_first()?;
+    Some(if count == 1 { first } else { format!("{first} ({count} members cannot call it)") })
 }

@@ -5,17 +5,14 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::{ChildId, MemberName},
+    id::MemberName,
     membership::Capabilities,
-    node::{Input, Inspect, Signal},
+    node::{Input, Inspect},
     time::Timestamp,
 };
-use xxhash_rust::xxh3::xxh3_64;
 
-use crate::LOG;
+use crate::{LOG, operations::member_report::MemberReport};
 
-/// The recipient of a signal is this prefix and the reason. It is not a real child.
-const PREFIX: &str = "@slow-failover/";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -64,15 +61,11 @@ impl SlowFailover {
         }
 
         let input = |(reason, is_raised): (Option<&str>, bool)| {
-            let child = ChildId::new(format!("{PREFIX}{}", reason?)).ok()?;
-            Some(Input::Signal { signal: Signal { child, number: number(me) }, is_raised })
+            let signal = MemberReport::SlowFailover(reason?).encode(me)?;
+            Some(Input::Signal { signal, is_raised })
         };
         [(former, false), (reason, true)].into_iter().filter_map(input).collect()
     }
-}
-
-fn number(member: &MemberName) -> u64 {
-    xxh3_64(member.as_str().as_bytes())
 }
 
 /// Returns a notice for each live member that reports an obstacle.
@@ -80,9 +73,9 @@ pub fn failover_notices(node: Inspect<'_>) -> Vec<String> {
     let signals = node.signals();
 
     let describe = |name: MemberName| {
-        let number = number(&name);
-        let mut own = signals.iter().filter(|signal| signal.number == number);
-        let reason = own.find_map(|signal| signal.child.as_str().strip_prefix(PREFIX))?;
+        let reason = MemberReport::about(&name, &signals).into_iter().find_map(|report| {
+            if let MemberReport::SlowFailover(reason) = report { Some(reason) } else { None }
+        })?;
         Some(format!("member {name} has `failover`, but would wait for its lease: {reason}"))
     };
     node.members().into_iter().filter_map(|member| describe(member.id.name)).collect()
@@ -110,7 +103,10 @@ mod tests {
             let inputs = monitor.check(monitor.next_check().unwrap(), &me, || obstacle);
             let changes = inputs.iter().map(|input| {
                 let Input::Signal { signal, is_raised } = input else { panic!("{input:?}") };
-                (signal.child.as_str().strip_prefix(PREFIX).unwrap(), *is_raised)
+                let Some(MemberReport::SlowFailover(reason)) = MemberReport::parse(signal) else {
+                    panic!("{signal:?}")
+                };
+                (reason, *is_raised)
             });
             assert_eq!(changes.collect::<Vec<_>>(), expected);
         }

@@ -6,21 +6,20 @@
 use std::{sync::Arc, time::Duration};
 
 use pogo_core::{
-    id::{ChildId, MemberName, RunId},
-    node::{Input, Inspect, Signal},
+    id::{MemberName, RunId},
+    node::{Input, Inspect},
     time::Timestamp,
 };
 use tokio::task::JoinHandle;
-use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{LOG, child::run::Run, driver::run_table::RunTable};
+use crate::{
+    LOG, child::run::Run, driver::run_table::RunTable, operations::member_report::MemberReport,
+};
 
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The runtime is blocked if the probe has not run at this many checks. They are counted instead of the time, because a
 /// suspended process stops both threads.
 pub(crate) const MISSED_CHECKS: u32 = 5;
-/// The recipient of the signal. It is not a real child.
-const RECIPIENT: &str = "@blocked";
 
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
@@ -62,7 +61,8 @@ impl Watchdog {
         }
 
         self.log_change(me);
-        Some(Input::Signal { signal: signal(me)?, is_raised: self.is_blocked() })
+        let signal = MemberReport::Blocked.encode(me)?;
+        Some(Input::Signal { signal, is_raised: self.is_blocked() })
     }
 
     const fn is_blocked(&self) -> bool {
@@ -118,20 +118,13 @@ impl Watchdog {
     }
 }
 
-/// Returns the signal with which `member` says that its runtime is blocked.
-fn signal(member: &MemberName) -> Option<Signal> {
-    Some(Signal {
-        child: ChildId::new(RECIPIENT).ok()?,
-        number: xxh3_64(member.as_str().as_bytes()),
-    })
-}
-
 /// Returns those of the `members` whose runtime is blocked.
 pub(super) fn blocked<'a>(
     members: impl Iterator<Item = &'a MemberName>,
     node: Inspect<'_>,
 ) -> Vec<MemberName> {
     let signals = node.signals();
-    let is_blocked = |name: &&MemberName| signal(name).is_some_and(|own| signals.contains(&own));
+    let is_blocked =
+        |name: &&MemberName| MemberReport::about(name, &signals).contains(&MemberReport::Blocked);
     members.filter(is_blocked).cloned().collect()
 }
