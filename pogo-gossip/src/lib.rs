@@ -27,6 +27,7 @@ pub mod owned_records;
 pub mod peer;
 #[cfg(feature = "runtime")]
 pub mod persistence;
+mod request_id;
 pub mod shared_records;
 pub mod swim;
 pub mod timing;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     owned_records::{Delta, Progress},
     peer::{PeerId, Update},
+    request_id::RequestId,
     shared_records::{ScopedKey, SyncMessage},
     swim::Packet,
 };
@@ -79,40 +80,26 @@ pub enum Signal {
 }
 
 impl Signal {
-    const fn id(self) -> u64 {
-        match self {
-            Self::AcceptsCompression => u64::MAX,
-            Self::Heartbeat => u64::MAX - 1,
-            Self::Refused => u64::MAX - 2,
-        }
-    }
-
     /// Returns the message that carries this signal. It must not be sent before `Hello`.
     pub const fn message<A>(self) -> Message<A> {
-        Message::Answered(self.id())
+        Message::Answered(RequestId::Signal(self).encode())
     }
 }
 
-/// The first request id that encodes a step of a dump. Ordinary reads never use these ids.
-pub(crate) const DUMP: u64 = 1 << 61;
-/// The first request id that encodes [`Message::in_memory`]. Reads never use these ids.
-pub(crate) const IN_MEMORY: u64 = 1 << 62;
-/// The id of an empty read whose response marks the end of an anti-entropy round. Ordinary reads
-/// and signals never use it.
-pub(crate) const END_OF_ROUND: u64 = 1 << 63;
-/// The id of the empty read that serves as a credit probe. Ordinary reads never use it.
-pub(crate) const CREDIT: u64 = END_OF_ROUND + 1;
-
 impl<A> Message<A> {
-    /// Returns the notice that precedes a [`Message::PutAck`] if the sender has no working disk. It is encoded like a
-    /// [`Signal`].
+    /// Returns a read without keys, whose only content is its id.
+    pub(crate) const fn empty_read(id: RequestId) -> Self {
+        Self::Get { question: id.encode(), keys: Vec::new() }
+    }
+
+    /// Returns the notice that precedes a [`Message::PutAck`] if the sender has no working disk.
     pub(crate) const fn in_memory(batch: u64) -> Self {
-        Self::Answered(IN_MEMORY | (batch % IN_MEMORY))
+        Self::Answered(RequestId::InMemory { batch }.encode())
     }
 
     /// Returns whether this message carries `signal`.
     pub const fn is_signal(&self, signal: Signal) -> bool {
-        matches!(self, Self::Answered(id) if *id == signal.id())
+        matches!(self, Self::Answered(id) if *id == RequestId::Signal(signal).encode())
     }
 
     /// Returns whether this is the no-op that a link's reader delivers while a frame is incomplete.

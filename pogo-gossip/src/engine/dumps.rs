@@ -1,6 +1,6 @@
 //! Copies the records of a scope as of one instant, for an exact snapshot.
 //!
-//! A dump has three steps. In each, this peer sends a [`Request`] and waits for the responses:
+//! A dump has three steps. In each, this peer sends an empty read with a [reserved id](crate::request_id), and waits for the responses:
 //!
 //! 1. `Sync`: each voter sends the records in which it differs. This leaves little for the next step.
 //! 2. `Hold`: enough voters to block every quorum delay their acknowledgements, and send their differences again. This peer
@@ -15,48 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pogo_core::{id::Scope, membership::DumpPage};
 
 use super::{CallId, quorum::Quorum, view::View};
-use crate::{
-    message::{DUMP, IN_MEMORY},
-    peer::PeerId,
-};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
-    Sync,
-    Hold,
-    Release,
-}
-
-/// One step of a dump. It is encoded as the id of an empty read. An answer with the same id is a refusal, and one with the id
-/// plus one is a success.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Request {
-    pub(super) dump: u64,
-    pub(super) step: Step,
-}
-
-impl Request {
-    pub(super) fn id(self, is_success: bool) -> u64 {
-        let step = match self.step {
-            Step::Sync => 0,
-            Step::Hold => 1,
-            Step::Release => 2,
-        };
-        DUMP | self.dump << 3 | step << 1 | u64::from(is_success)
-    }
-
-    /// Returns the request and whether it has succeeded, or `None` if `id` belongs to no dump.
-    pub(super) fn parse(id: u64) -> Option<(Self, bool)> {
-        let bits = id.checked_sub(DUMP).filter(|_| id < IN_MEMORY)?;
-        let step = match bits >> 1 & 3 {
-            0 => Step::Sync,
-            1 => Step::Hold,
-            2 => Step::Release,
-            _ => return None,
-        };
-        Some((Self { dump: bits >> 3, step }, bits & 1 == 1))
-    }
-}
+use crate::{peer::PeerId, request_id::DumpStep};
 
 /// A dump that this peer takes.
 #[derive(Debug)]
@@ -64,7 +23,7 @@ pub(super) struct Dump {
     pub(super) call: CallId,
     pub(super) scope: Scope,
     pub(super) quorum: Option<Quorum>,
-    pub(super) step: Step,
+    pub(super) step: DumpStep,
     /// The peers that have not responded in this step.
     pub(super) missing: BTreeSet<PeerId>,
     /// The other peers that have completed the first step.
@@ -85,9 +44,9 @@ impl Dump {
     /// Returns why the current step has failed.
     pub(super) const fn failure(&self) -> &'static str {
         match self.step {
-            Step::Sync if self.quorum.is_some() => "too few voters have responded",
-            Step::Sync => "a member has not responded",
-            Step::Hold | Step::Release => {
+            DumpStep::Sync if self.quorum.is_some() => "too few voters have responded",
+            DumpStep::Sync => "a member has not responded",
+            DumpStep::Hold | DumpStep::Release => {
                 "the members did not sync within a quarter of a detection window"
             }
         }

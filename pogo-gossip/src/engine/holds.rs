@@ -8,10 +8,11 @@ use std::{
 
 use pogo_core::node::Answer;
 
-use super::{CallId, LinkId, Output, dumps::Request, env::Env, links::Links, timers::Timer};
+use super::{CallId, LinkId, Output, env::Env, links::Links, timers::Timer};
 use crate::{
     message::Message,
     peer::{Address, PeerId},
+    request_id::DumpRequest,
 };
 
 /// An acknowledgement of a shared write.
@@ -32,7 +33,7 @@ pub(super) struct Holds {
     open: BTreeSet<(PeerId, u64)>,
     delayed: Vec<Acknowledgement>,
     /// The requests whose hashes are the next message on their link.
-    announced: BTreeMap<LinkId, Request>,
+    announced: BTreeMap<LinkId, DumpRequest>,
 }
 
 impl Holds {
@@ -44,14 +45,14 @@ impl Holds {
     pub(super) fn announce<A: Address>(
         &mut self,
         link: LinkId,
-        request: Request,
+        request: DumpRequest,
         links: &Links<A>,
     ) {
         self.announced.retain(|id, _| links.peer(*id).is_some());
         self.announced.insert(link, request);
     }
 
-    pub(super) fn take_announced(&mut self, link: LinkId) -> Option<Request> {
+    pub(super) fn take_announced(&mut self, link: LinkId) -> Option<DumpRequest> {
         self.announced.remove(&link)
     }
 

@@ -9,14 +9,11 @@ use pogo_core::{
 
 use crate::{
     engine::{
-        CallId, Engine, LinkId, Output,
-        dumps::{Dump, Request, Step},
-        links::Purpose,
-        quorum::Quorum,
-        timers::Timer,
+        CallId, Engine, LinkId, Output, dumps::Dump, links::Purpose, quorum::Quorum, timers::Timer,
     },
     message::Message,
     peer::{Address, PeerId},
+    request_id::{DumpRequest, DumpStep, RequestId},
     shared_records::Hashes,
 };
 
@@ -37,7 +34,7 @@ impl<A: Address> Engine<A> {
             call,
             scope,
             quorum,
-            step: Step::Sync,
+            step: DumpStep::Sync,
             missing,
             holders: BTreeSet::new(),
             copy: None,
@@ -48,14 +45,13 @@ impl<A: Address> Engine<A> {
     /// Sends the request of a dump's current step.
     fn begin_step(&mut self, number: u64) {
         let Some(dump) = self.dumps.open.get(&number) else { return };
-        let question = Request { dump: number, step: dump.step }.id(false);
         let links: Vec<_> =
             dump.missing.iter().filter_map(|peer| self.links.subscribed(*peer)).collect();
 
         if !links.is_empty() {
-            let request = Message::Get { question, keys: Vec::new() };
+            let request = Message::empty_read(RequestId::dump(number, dump.step));
             self.links.send_to_all(links.clone(), request, &mut self.env);
-            if dump.step != Step::Release {
+            if dump.step != DumpStep::Release {
                 let hashes = Message::Sync(self.shared.leaf_hashes());
                 self.links.send_to_all(links, hashes, &mut self.env);
             }
@@ -65,7 +61,12 @@ impl<A: Address> Engine<A> {
         self.advance_dump(number);
     }
 
-    pub(super) fn on_dump_response(&mut self, peer: PeerId, request: Request, is_success: bool) {
+    pub(super) fn on_dump_response(
+        &mut self,
+        peer: PeerId,
+        request: DumpRequest,
+        is_success: bool,
+    ) {
         let Some(dump) = self.dumps.open.get_mut(&request.dump) else { return };
         if dump.step != request.step || !dump.missing.remove(&peer) {
             return;
@@ -74,7 +75,7 @@ impl<A: Address> Engine<A> {
         if !is_success {
             return self.fail_dump(request.dump);
         }
-        if request.step == Step::Sync {
+        if request.step == DumpStep::Sync {
             dump.holders.insert(peer);
         }
         self.advance_dump(request.dump);
@@ -85,21 +86,23 @@ impl<A: Address> Engine<A> {
         let Some(dump) = self.dumps.open.get_mut(&number) else { return };
 
         match dump.step {
-            Step::Sync if dump.blocks_writes(&self.view) => {
+            DumpStep::Sync if dump.blocks_writes(&self.view) => {
                 self.holds.begin(own, &mut self.env);
-                dump.step = Step::Hold;
+                dump.step = DumpStep::Hold;
             }
-            Step::Sync | Step::Hold | Step::Release if !dump.missing.is_empty() => return,
-            Step::Sync => return self.fail_dump(number),
-            Step::Hold => {
+            DumpStep::Sync | DumpStep::Hold | DumpStep::Release if !dump.missing.is_empty() => {
+                return;
+            }
+            DumpStep::Sync => return self.fail_dump(number),
+            DumpStep::Hold => {
                 let was_held = self.holds.end(own, &mut self.links, &mut self.env);
                 if !was_held || !dump.blocks_writes(&self.view) {
                     return self.fail_dump(number);
                 }
                 dump.copy = Some(DumpPage::whole(self.shared.copy_of(&dump.scope)));
-                dump.step = Step::Release;
+                dump.step = DumpStep::Release;
             }
-            Step::Release => {
+            DumpStep::Release => {
                 if let Some(copy) = dump.copy.take() {
                     self.env.emit(Output::Answer { call: dump.call, answer: Answer::Dump(copy) });
                 }
@@ -117,12 +120,11 @@ impl<A: Address> Engine<A> {
         let Some(dump) = self.dumps.open.remove(&number) else { return };
         self.env.timers.disarm(Timer::Dump(number));
 
-        if dump.step == Step::Hold {
+        if dump.step == DumpStep::Hold {
             self.holds.end((self.config.me, number), &mut self.links, &mut self.env);
-            let question = Request { dump: number, step: Step::Release }.id(false);
             let links =
                 dump.holders.iter().filter_map(|peer| self.links.subscribed(*peer)).collect();
-            let release = Message::Get { question, keys: Vec::new() };
+            let release = Message::empty_read(RequestId::dump(number, DumpStep::Release));
             self.links.send_to_all(links, release, &mut self.env);
         }
 
@@ -131,21 +133,23 @@ impl<A: Address> Engine<A> {
         self.env.refuse(dump.call, MembershipError::Unavailable { backend, reason });
     }
 
-    pub(super) fn on_dump_request(&mut self, peer: PeerId, link: LinkId, request: Request) {
-        if request.step != Step::Release {
+    pub(super) fn on_dump_request(&mut self, peer: PeerId, link: LinkId, request: DumpRequest) {
+        if request.step != DumpStep::Release {
             return self.holds.announce(link, request, &self.links);
         }
         let was_held = self.holds.end((peer, request.dump), &mut self.links, &mut self.env);
-        self.links.send(link, Message::Answered(request.id(was_held)), &mut self.env);
+        let response = RequestId::Dump { request, is_success: was_held };
+        self.links.send(link, Message::Answered(response.encode()), &mut self.env);
     }
 
     /// Responds to the request that preceded a peer's hashes.
     pub(super) fn on_leaf_hashes(&mut self, peer: PeerId, link: LinkId, nodes: &[(u16, Hashes)]) {
         let Some(request) = self.holds.take_announced(link) else { return };
-        if request.step == Step::Hold {
+        if request.step == DumpStep::Hold {
             self.holds.begin((peer, request.dump), &mut self.env);
         }
         let records = self.shared.in_differing_leaves(nodes);
-        self.send_paced(vec![link], Purpose::Reply(request.id(true)), records);
+        let response = RequestId::Dump { request, is_success: true };
+        self.send_paced(vec![link], Purpose::Reply(response.encode()), records);
     }
 }

@@ -3,12 +3,10 @@
 use pogo_core::record::Record;
 
 use crate::{
-    engine::{
-        Engine, LinkId, dumps::Request, holds::Acknowledgement, links::Purpose, reads,
-        voters::Reply,
-    },
-    message::{CREDIT, END_OF_ROUND, IN_MEMORY, Message, Signal},
+    engine::{Engine, LinkId, holds::Acknowledgement, links::Purpose, reads, voters::Reply},
+    message::{Message, Signal},
     peer::{Address, PeerId},
+    request_id::RequestId,
     shared_records::{LEAF_HASHES, ScopedKey, SyncMessage},
     swim::Via,
 };
@@ -70,32 +68,38 @@ impl<A: Address> Engine<A> {
             }
             Message::Sync(message) => self.on_sync(peer, link, message),
             Message::Get { question, keys } => {
-                if let Some((request, _)) = Request::parse(question) {
+                if let RequestId::Dump { request, .. } = RequestId::parse(question) {
                     return self.on_dump_request(peer, link, request);
                 }
                 let found = reads::serve(keys, &self.shared);
                 self.send_paced(vec![link], Purpose::Reply(question), found);
             }
-            Message::Answered(END_OF_ROUND) => self.request_shared_records(link),
-            Message::Answered(CREDIT) => self.on_credit(peer, link),
-            Message::Answered(id) if (IN_MEMORY..END_OF_ROUND).contains(&id) => {
-                self.writes.note_in_memory(id - IN_MEMORY, peer);
-            }
-            Message::Answered(id) => {
-                if let Some((request, is_success)) = Request::parse(id) {
-                    if is_success {
-                        self.voters.on_reply(Reply::RecordsSent, |transfer| {
-                            transfer.dump == Some(request.dump)
-                        });
-                    }
-                    return self.on_dump_response(peer, request, is_success);
-                }
-                self.reads.on_response(id, peer, &self.view, &self.shared, &mut self.env);
-            }
+            Message::Answered(id) => self.on_response(peer, link, RequestId::parse(id)),
             Message::Ask(round) => self.on_quorum_probe(peer, link, round),
             Message::Counted(round) => {
                 self.quorum_probes.on_reply(peer, round, &self.sessions, &self.view, &mut self.env);
             }
+        }
+    }
+
+    fn on_response(&mut self, peer: PeerId, link: LinkId, id: RequestId) {
+        match id {
+            RequestId::Read(id) => {
+                self.reads.on_response(id, peer, &self.view, &self.shared, &mut self.env);
+            }
+            RequestId::Dump { request, is_success } => {
+                if is_success {
+                    self.voters.on_reply(Reply::RecordsSent, |transfer| {
+                        transfer.dump == Some(request.dump)
+                    });
+                }
+                self.on_dump_response(peer, request, is_success);
+            }
+            RequestId::InMemory { batch } => self.writes.note_in_memory(batch, peer),
+            RequestId::EndOfRound => self.request_shared_records(link),
+            RequestId::Credit => self.on_credit(peer, link),
+            // The transport or `on_received` has already handled it.
+            RequestId::Signal(_) => {}
         }
     }
 

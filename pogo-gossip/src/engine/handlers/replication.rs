@@ -17,9 +17,10 @@ use crate::{
         topology::Topology,
         writes::is_outranked,
     },
-    message::{END_OF_ROUND, Message},
+    message::Message,
     owned_records::{Applied, Delta, Progress},
     peer::{Address, Life, PeerId},
+    request_id::RequestId,
     shared_records::{Merged, ScopedKey, Step, SyncMessage, is_valid},
 };
 
@@ -179,7 +180,7 @@ impl<A: Address> Engine<A> {
         } else if is_listing && self.bootstrap.is_reading(link) {
             // A round that reaches its size limit ends without a final message. The answer to this
             // read starts another one.
-            let request = Message::Get { question: END_OF_ROUND, keys: Vec::new() };
+            let request = Message::empty_read(RequestId::EndOfRound);
             self.links.send(link, request, &mut self.env);
         }
     }

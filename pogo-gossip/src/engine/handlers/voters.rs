@@ -13,7 +13,6 @@ use crate::{
     engine::{
         Engine, Form, LinkId, Output, SessionId,
         dialling::target_of,
-        dumps::{self, Request},
         timers::Timer,
         topology::Topology,
         view::Announced,
@@ -22,6 +21,7 @@ use crate::{
     },
     message::Message,
     peer::Address,
+    request_id::{DumpStep, RequestId},
     shared_records::SyncMessage,
     voter_list::{Applicant, Candidacy, Claim, Cluster, DiskId, Source, Step},
 };
@@ -218,11 +218,10 @@ impl<A: Address> Engine<A> {
         let batch = self.writes.reserve_id();
         let dump = self.dumps.reserve_number();
         let records = vec![self.shared.voter_list_record(scope)?];
-        let question = Request { dump, step: dumps::Step::Sync }.id(false);
 
         for message in [
             Message::Put { batch, records, more: false },
-            Message::Get { question, keys: Vec::new() },
+            Message::empty_read(RequestId::dump(dump, DumpStep::Sync)),
             Message::Sync(self.shared.leaf_hashes()),
         ] {
             self.links.send(link, message, &mut self.env);

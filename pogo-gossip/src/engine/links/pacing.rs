@@ -25,8 +25,9 @@ use pogo_core::{
 use super::Links;
 use crate::{
     engine::{LinkId, env::Env},
-    message::{CREDIT, Message},
+    message::Message,
     peer::{Address, PeerId},
+    request_id::RequestId,
     shared_records::{ScopedKey, SharedStore, SyncMessage, record_bytes},
 };
 
@@ -240,7 +241,7 @@ impl<A: Address> Links<A> {
         now: Timestamp,
     ) {
         let is_bulk = message.is_partial_frame()
-            || matches!(message, Message::Get { question: CREDIT, .. })
+            || matches!(message, Message::Get { question, .. } if RequestId::parse(*question) == RequestId::Credit)
             || matches!(
                 message,
                 Message::Put { records, .. } | Message::Sync(SyncMessage::Records { records, .. })
@@ -295,7 +296,7 @@ impl<A: Address> Links<A> {
                 self.send(*link, Message::Answered(question), env);
             }
             if self.pacer_mut(*link).is_some_and(|pacer| pacer.on_sent(purpose, bytes, more)) {
-                self.send(*link, Message::Get { question: CREDIT, keys: Vec::new() }, env);
+                self.send(*link, Message::empty_read(RequestId::Credit), env);
             }
         }
     }

@@ -10,11 +10,9 @@ use pogo_core::{
 
 use super::net::{Net, put, record, scope};
 use crate::{
-    engine::{
-        CallId, Input,
-        dumps::{Request, Step},
-    },
+    engine::{CallId, Input},
     message::Message,
+    request_id::{DumpStep, RequestId},
     shared_records::ScopedKey,
     swim::FULL_MESH,
 };
@@ -42,7 +40,14 @@ fn begin_hold(net: &mut Net, host: usize) -> CallId {
     let call = net.request(host, DUMP);
     let until = net.now + Duration::from_secs(1);
     let is_syncing = |net: &Net| {
-        net.hosts[host].engine.as_ref().unwrap().dumps.open.values().all(|it| it.step == Step::Sync)
+        net.hosts[host]
+            .engine
+            .as_ref()
+            .unwrap()
+            .dumps
+            .open
+            .values()
+            .all(|it| it.step == DumpStep::Sync)
     };
     while is_syncing(net) {
         assert!(net.step(until));
@@ -118,7 +123,7 @@ fn dump_fails_without_enough_voters_that_can_hold() {
     net.pause(1, true);
     net.pause(2, true);
     let call = net.request(0, DUMP);
-    let refusal = Request { dump: 1, step: Step::Sync }.id(false);
+    let refusal = RequestId::dump(1, DumpStep::Sync).encode();
     for link in [1, 2].map(|other| net.ends_between(0, other)).concat() {
         net.handle(0, Input::Received { link, message: Message::Answered(refusal) });
     }
