@@ -60,6 +60,7 @@ async fn execute(member: &Supervisor, line: &str) -> Result<String, Failure> {
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let url = std::env::args().nth(1).ok_or("give a backend URL")?;
+    pogo::prepare(&url).await?;
     let member = Supervisor::builder("bank").backend(url).kind(Wallet::kind()).start().await?;
     println!("{USAGE}");
     for line in std::io::stdin().lines() {

@@ -143,6 +143,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         env::var("POGO_BACKEND").or(Err("set POGO_BACKEND, for example to memory://chat"))?;
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
+    pogo::prepare(&backend).await?;
 
     let member = Supervisor::builder("chat")
         .backend(backend)

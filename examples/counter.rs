@@ -55,6 +55,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Some(_) => return Err(USAGE.into()),
     };
 
+    pogo::prepare(&url).await?;
     let spec = ChildSpec::new::<Counter>("visits", &())?;
     let id = spec.id.clone();
     let builder = Supervisor::builder("counters").backend(url).exclusivity(mode).kind(Counter);

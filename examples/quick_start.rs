@@ -8,6 +8,7 @@ use pogo::prelude::*;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init(); // shows what Pogo waits for, and why a child fails
     let url = std::env::args().nth(1).unwrap_or_else(|| "gossip://127.0.0.1:7946".into());
+    pogo::prepare(&url).await?;
     let services = ["billing", "search", "login"];
     let supervisor = Supervisor::builder("shop")
         .backend(url)

@@ -17,6 +17,7 @@ async fn send_digest(run: Run) -> std::io::Result<()> {
 async fn main() -> Exit {
     tracing_subscriber::fmt().init();
     let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://shop")?;
+    pogo::prepare(&url).await?;
     // Every night at 03:00 UTC would be "0 3 * * *".
     let schedule = Schedule::new("@every 2s")?.attempts(3).jitter(Duration::from_secs(1));
     let builder = Supervisor::builder("shop").cron("digest", schedule, send_digest);

@@ -18,6 +18,7 @@ async fn consume(feed: String, cx: ChildContext) {
 async fn main() -> Exit {
     tracing_subscriber::fmt().init();
     let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://shop")?;
+    pogo::prepare(&url).await?;
     let every = std::time::Duration::from_secs(2);
     let builder = Supervisor::builder("shop").tasks_from("feed", every, load_feeds, consume);
     builder.backend(url).start().await?.run_until_shutdown().await?;

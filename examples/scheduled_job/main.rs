@@ -18,6 +18,7 @@ use self::report::Report;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
     let url = std::env::args().nth(1).ok_or("give a backend URL, such as memory://jobs")?;
+    pogo::prepare(&url).await?;
 
     let (outbox, mut sent) = tokio::sync::mpsc::unbounded_channel();
     let member = Supervisor::builder("jobs")

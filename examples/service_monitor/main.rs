@@ -52,6 +52,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut members = Vec::new();
     for (name, url) in MEMBERS.iter().zip(urls.iter().cycle()) {
+        pogo::prepare(url).await?;
         let member = Supervisor::builder("monitors")
             .backend(url)
             .name(*name)

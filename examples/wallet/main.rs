@@ -59,6 +59,7 @@ async fn execute(member: &Supervisor, line: &str) -> Result<String, Box<dyn Erro
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let url = env::args().nth(1).ok_or("give a backend URL, such as memory://bank")?;
+    pogo::prepare(&url).await?;
     let member = Supervisor::builder("bank").backend(url).kind(Wallet::kind()).start().await?;
 
     // Reading the standard input blocks, so it gets its own thread.

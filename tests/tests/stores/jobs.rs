@@ -107,8 +107,10 @@ async fn run_on_gossip() {
 #[tokio::test]
 async fn run_on_postgres() {
     let server = PostgresServer::start().await;
-    run_all(|cluster| {
-        ["a", "b"].map(|name| server.url(&format!("cluster={cluster}&name={name}"))).into()
+    // Each example has to create its own schema.
+    run_all(|example| {
+        let url = |name| server.url(&format!("schema={example}&name={name}"));
+        ["a", "b"].map(|name| url(name).replace("new=yes&", "")).into()
     })
     .await;
 }
