@@ -209,7 +209,7 @@ async fn call_attach(lane: &Lane, store: &Store) -> Result<Reply, StoreError> {
 fn outdated_schema(store: &Store, installed: u32) -> StoreError {
     let schema = &store.config.schema;
     let reason = format!(
-        "Pogo's schema `{schema}` has version {installed}, but this release needs {}: call `pogo::postgres::migrate`, or {}. \
+        "Pogo's schema `{schema}` has version {installed}, but this release needs {}: call `pogo::prepare`, or {}. \
          Other members can keep running meanwhile",
         Schema::VERSION,
         schema.remedy(&store.cluster)
@@ -237,8 +237,8 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
     }
     if !config.is_new_store {
         let reason = format!(
-            "the database lacks Pogo's schema `{schema}`: add `new=yes` to the URL for the first start, or {remedy}. \
-             If this is not a first start, check the URL, or restore the database"
+            "the database lacks Pogo's schema `{schema}`: for the first start, call `pogo::prepare` before `start`, \
+             add `new=yes` to the URL, or {remedy}. If this is not a first start, check the URL, or restore the database"
         );
         return Err(StoreError::misconfigured(NAME, reason));
     }

@@ -31,7 +31,7 @@ async fn printed_schema_and_documented_privileges_are_sufficient() {
     let server = PostgresServer::start().await;
     server.sql("CREATE ROLE worker LOGIN").await;
     let url = format!("postgres://worker@{}/shop?schema=jobs&ttl=3s", server.endpoint());
-    assert_refused(&url, "add `new=yes`").await;
+    assert_refused(&url, "call `pogo::prepare` before `start`, add `new=yes`").await;
     assert_refused(&format!("{url}&new=yes"), "`pogo schema --schema jobs --cluster refused`")
         .await;
 

@@ -313,7 +313,9 @@ async fn member_refuses_an_old_schema_and_leaves_its_upgrade_to_the_owner() {
         let error = refusal(&*backend(&server.url("user=postgres"))).await;
 
         assert!(!error.is_retryable(), "{error}");
-        for part in [&format!("has version {version}"), "migrate", "`pogo schema --schema pogo"] {
+        for part in
+            [&format!("has version {version}"), "`pogo::prepare`", "`pogo schema --schema pogo"]
+        {
             assert!(error.to_string().contains(part), "{error}");
         }
         assert_eq!(server.try_sql(VERSION).await.ok(), before);
