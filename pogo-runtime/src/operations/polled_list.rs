@@ -129,6 +129,7 @@ impl Poller {
 
             let was_yielding = is_yielding;
             is_yielding = matches!(outcome, Err(Problem::FixedList(_)));
+            let is_partial = matches!(outcome, Err(Problem::Row { .. }));
             let mut problem = outcome.err().map(|error| error.to_string());
             let superseded = (!is_applied).then_some("another poller has applied a list");
             requests.answer(problem.as_deref().or(superseded));
@@ -138,7 +139,7 @@ impl Poller {
             }
 
             if problem != reported {
-                report(cx, &set, problem.as_deref());
+                report(cx, &set, problem.as_deref(), is_partial);
                 reported = problem;
             }
 
@@ -336,9 +337,15 @@ fn warn_of_empty_list(set: &SetName, stopped: usize) {
     );
 }
 
-fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>) {
+/// `is_partial` says that the problem concerns only single rows.
+fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>, is_partial: bool) {
     if let Some(reason) = problem {
-        tracing::warn!(target: LOG, set = %Escaped(set), reason, "cannot update the workers from their query; retrying");
+        let message = if is_partial {
+            "a row is invalid; the other workers still follow their query"
+        } else {
+            "cannot update the workers from their query; retrying"
+        };
+        tracing::warn!(target: LOG, set = %Escaped(set), reason, "{message}");
         cx.set_unhealthy(reason);
     } else {
         tracing::info!(target: LOG, set = %Escaped(set), "the workers follow their query again");

@@ -1,8 +1,11 @@
 //! The log tells what happens to members and their work. All tests share one log, so every member and job has a unique name.
 
+use std::{future, io, time::Duration};
+
 use futures_util::FutureExt;
 use pogo_core::node::Listing;
 use pogo_runtime::ChildContext;
+use tokio::sync::watch;
 
 use crate::{
     cluster::{Builder, Cluster, Supervisor, WITHIN, eventually, id, ready},
@@ -90,6 +93,42 @@ async fn failover_of_ten_thousand_workers_takes_a_few_lines() {
     assert_once(&format!("a member failed member={holder}"));
     let failover = lines("meter-host-").split_off(earlier);
     assert!(failover.len() < 20, "{failover:#?}");
+}
+
+/// Starts a member that runs a worker of `kind` for each row that the returned sender lists.
+async fn following_rows(builder: Builder, kind: &str) -> (Supervisor, watch::Sender<Vec<String>>) {
+    let (sender, rows) = watch::channel(Vec::new());
+    let load = move || future::ready(io::Result::Ok(rows.borrow().clone()));
+    let worker = |_: String, cx: ChildContext| idle(cx);
+
+    (ready(builder.tasks_from(kind, Duration::from_millis(20), load, worker)).await, sender)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failure_is_not_blamed_for_the_worker_of_a_new_row() {
+    let cluster = Cluster::new();
+    let (_survivor, rows) = following_rows(cluster.member("gauge-host-1"), "gauge").await;
+    let _failing = ready(cluster.member("gauge-host-2")).await;
+    wait_for_line("a member joined member=gauge-host-2").await;
+
+    cluster.faults().set_member_outage(&"gauge-host-2".parse().unwrap(), true);
+    wait_for_line("a member failed member=gauge-host-2").await;
+    rows.send_replace(vec!["new".to_owned()]);
+    wait_for_line("started workers kind=gauge").await;
+
+    let started = lines("started workers kind=gauge");
+    assert!(started.iter().all(|line| !line.contains("after=")), "{started:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn warning_about_an_invalid_row_says_that_the_others_apply() {
+    let cluster = Cluster::new();
+    let (member, rows) = following_rows(cluster.member("sensor-host"), "sensor").await;
+
+    rows.send_replace(vec!["x".repeat(300), "valid".to_owned()]);
+    wait_for_line("a row is invalid; the other workers still follow their query set=sensor").await;
+
+    member.wait_running(&id("sensor/valid"), WITHIN).await.unwrap();
 }
 
 async fn local_children(member: &Supervisor) -> usize {

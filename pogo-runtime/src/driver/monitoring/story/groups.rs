@@ -7,7 +7,7 @@ use pogo_core::{
     invisible::Escaped,
     node::{Inspect, StopReason},
     shard,
-    time::Timestamp,
+    time::{Now, Timestamp},
 };
 use tracing::field::display;
 
@@ -24,14 +24,18 @@ const AFTERMATH: Duration = Duration::from_secs(15);
 pub(super) struct Groups {
     open: BTreeMap<(Kind, Action), Group>,
     /// The latest change of the members, and its time.
-    change: Option<(String, Timestamp)>,
+    change: Option<(String, Now)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Action {
-    Stopped { cause: &'static str },
+    Stopped {
+        cause: &'static str,
+    },
     HandedOver,
     Started,
+    /// Started with a spec that is newer than the latest change of the members, as for a new row.
+    StartedNew,
 }
 
 #[derive(Debug)]
@@ -46,7 +50,7 @@ struct Group {
 
 impl Groups {
     /// Ends the open groups, so that the runs that follow a change of the members get their own line.
-    pub(super) fn begin_change(&mut self, now: Timestamp, change: String, node: Inspect<'_>) {
+    pub(super) fn begin_change(&mut self, now: Now, change: String, node: Inspect<'_>) {
         self.flush(Timestamp::MAX, node);
         self.change = Some((change, now));
     }
@@ -60,14 +64,19 @@ impl Groups {
         stop: Option<&StopReason>,
         node: Inspect<'_>,
     ) {
+        // A change of the members does not explain the start of a child that was created or changed since.
+        let is_new = stop.is_none() && self.is_written_since_change(id, node);
+        let change =
+            self.change.as_ref().filter(|(_, at)| !is_new && now.since(at.mono) < AFTERMATH);
+
         // Calls wake and delete entities all day, which is no event for the cluster.
-        let change = self.change.as_ref().filter(|(_, at)| now.since(*at) < AFTERMATH);
         let is_routine = matches!((stop, change), (None, None) | (Some(StopReason::Terminated), _));
         if is_routine && node.is_on_demand(id) {
             return;
         }
 
         let action = match stop {
+            None if is_new => Action::StartedNew,
             None => Action::Started,
             Some(StopReason::Moving { .. }) => Action::HandedOver,
             Some(reason) => Action::Stopped { cause: cause_of(reason, node) },
@@ -82,6 +91,12 @@ impl Groups {
 
         group.count += 1;
         group.due = (now + QUIET).min(group.began + LONGEST_DELAY);
+    }
+
+    fn is_written_since_change(&self, id: &ChildId, node: Inspect<'_>) -> bool {
+        let Some((_, changed)) = &self.change else { return false };
+        node.record(id)
+            .is_some_and(|(stamp, _)| stamp.version.written_at() >= changed.wall.as_millis())
     }
 
     pub(super) fn next_flush(&self) -> Option<Timestamp> {
@@ -102,7 +117,7 @@ impl Groups {
 impl Group {
     fn log(&self, kind: &Kind, action: Action, node: Inspect<'_>) {
         let (verb, cause) = match action {
-            Action::Started => ("started", None),
+            Action::Started | Action::StartedNew => ("started", None),
             Action::HandedOver => ("handed over", None),
             Action::Stopped { cause } => ("stopped", Some(cause)),
         };
