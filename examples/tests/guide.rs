@@ -5,6 +5,7 @@ const JOBS: &str = include_str!("../../docs/guide/jobs.md");
 const SERVICE: &str = include_str!("../../docs/guide/service.md");
 const CUSTOMERS: &str = include_str!("../../docs/guide/customers.md");
 const DEPLOYING: &str = include_str!("../../docs/guide/deploying.md");
+const MANIFEST: &str = include_str!("../../packaging/embedded/store.yaml");
 
 /// Returns the code blocks of `page` that are in `language`.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
@@ -74,9 +75,27 @@ fn installed_command_has_the_feature_of_pogo_schema() {
 #[test]
 fn deploying_shows_lines_of_the_tested_manifest() {
     let excerpt = blocks(DEPLOYING, "yaml").pop().expect("a manifest");
-    let mut manifest = include_str!("../../packaging/embedded/store.yaml").lines();
+    let manifest = MANIFEST.replace("tenants", "shop");
+    let mut manifest = manifest.lines();
 
     for line in excerpt.lines() {
         assert!(manifest.any(|tested| tested == line), "missing or out of order: {line}");
     }
+}
+
+#[test]
+fn deploying_replaces_only_text_that_the_manifest_has() {
+    let (_, rest) = DEPLOYING.split_once("sed \"").expect("a sed command");
+    let (script, _) = rest.split_once('"').expect("the end of its script");
+    let mut manifest = MANIFEST.to_owned();
+
+    for substitution in script.split("; ") {
+        let parts: Vec<_> = substitution.split('|').collect();
+        assert!(manifest.contains(parts[1]), "{substitution}");
+        manifest = manifest.replace(parts[1], parts[2]);
+    }
+
+    let (_, url) =
+        blocks(DEPLOYING, "text")[0].trim().split_once("db.example.com").expect("a host");
+    assert!(manifest.contains(&format!("\"postgres://shop@$DB_HOST{url}\"")), "{manifest}");
 }
