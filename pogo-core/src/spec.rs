@@ -272,6 +272,12 @@ impl Args {
     pub fn decode<A: DeserializeOwned>(&self) -> Result<A, serde_json::Error> {
         serde_json::from_str(&self.0)
     }
+
+    /// Returns the string value of a top-level field.
+    pub(crate) fn text(&self, field: &str) -> Option<String> {
+        let args: Value = self.decode().ok()?;
+        args.get(field)?.as_str().map(str::to_owned)
+    }
 }
 
 impl fmt::Debug for Args {

@@ -355,6 +355,13 @@ fn builder(
     }
     // The kind is registered even if no program is allowed, because a reload may allow one.
     builder = builder.kind(Recorded::new(programs, spans));
+    // An available child would repeat each scheduled run on both sides of a partition.
+    builder = pogo_runtime::internal::strict_with_argument(
+        builder,
+        <Command as pogo::Child>::KIND,
+        "schedule",
+    );
+
     if let Some(name) = &settings.name {
         builder = builder.name(name.as_str());
     }

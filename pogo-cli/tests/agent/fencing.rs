@@ -44,6 +44,30 @@ fn strict_programs_receive_their_fencing_token() {
 }
 
 #[test]
+fn only_scheduled_programs_are_strict_by_default_and_after_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = agent(dir.path());
+    for (id, args) in programs(dir.path(), "exec sleep 600") {
+        start(&source, id, &args, &[]);
+    }
+
+    let target = agent(dir.path());
+    let backup = dir.path().join("backup").display().to_string();
+    source.done(&["snapshot", "save", &backup]);
+    target.done(&["snapshot", "restore", &backup]);
+
+    for agent in [source, target] {
+        let has_token = |id: &str| {
+            wait_for("the program", || {
+                let child = agent.get(&format!("/v1/children/{id}")).json();
+                (child["status"]["state"] == "running").then(|| child["token"].is_string())
+            })
+        };
+        assert!(has_token("job") && !has_token("service"));
+    }
+}
+
+#[test]
 fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
     let dir = tempfile::tempdir().unwrap();
     let healthy_agent = agent(dir.path());

@@ -1016,6 +1016,16 @@ pub const fn with_own_startup<B>(mut builder: Builder<B>) -> Builder<B> {
     builder
 }
 
+/// Makes the children of `kind` strict if they have the string `argument`, name no mode, and run on a store with locks.
+pub fn strict_with_argument<B>(
+    mut builder: Builder<B>,
+    kind: &str,
+    argument: &'static str,
+) -> Builder<B> {
+    builder.config.strict_arguments.extend(Kind::new(kind).map(|kind| (kind, argument)));
+    builder
+}
+
 /// Returns `base` with a random suffix.
 fn client_name(base: &str) -> Result<MemberName, StartError> {
     Ok(MemberName::new(format!("{base:.40}-client-{:08x}", u32::from_le_bytes(random()?)))?)

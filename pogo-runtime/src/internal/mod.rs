@@ -56,7 +56,7 @@ use super::{
     operations::{list_sources, polled_list::Poller, query::Query, removed_kinds},
 };
 pub use super::{
-    builder::{job::with_schedule, with_own_startup},
+    builder::{job::with_schedule, strict_with_argument, with_own_startup},
     child::definition::ChildTrait,
     child::{
         entity_support::{

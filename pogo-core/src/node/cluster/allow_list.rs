@@ -10,7 +10,7 @@ use crate::{
     id::Kind,
     membership::Role,
     node::wire::{AllowListRecord, MetadataRecord},
-    spec::{Args, ChildSpec},
+    spec::ChildSpec,
 };
 
 /// Length of an encoded hash, in hex digits.
@@ -102,7 +102,7 @@ impl Allowed {
     /// Returns the field and value of `spec` that are not allowed, if any.
     pub(super) fn refuses(&self, spec: &ChildSpec) -> Option<(String, String)> {
         self.of_kind(&spec.kind).find_map(|(field, allowed)| {
-            let value = text_in(&spec.args, field);
+            let value = spec.args.text(field);
             let is_allowed = value.as_ref().is_some_and(|value| allowed.contains(&hash(value)));
             (!is_allowed).then(|| (field.to_owned(), value.unwrap_or_default()))
         })
@@ -135,7 +135,7 @@ impl Allowed {
     pub(super) fn class(&self, spec: &ChildSpec) -> Vec<Option<String>> {
         self.of_kind(&spec.kind)
             .map(|(field, known)| {
-                let value = text_in(&spec.args, field).map(|value| hash(&value));
+                let value = spec.args.text(field).map(|value| hash(&value));
                 value.filter(|hash| known.contains(hash))
             })
             .collect()
@@ -174,18 +174,13 @@ fn hash(value: &str) -> String {
     format!("{:012x}", xxh3_64(value.as_bytes()) >> 16)
 }
 
-/// Returns the string value of a top-level field of the JSON arguments.
-fn text_in(args: &Args, field: &str) -> Option<String> {
-    let args: serde_json::Value = args.decode().ok()?;
-    args.get(field)?.as_str().map(str::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::id::ChildId;
+    use crate::spec::Args;
 
     fn kind(text: &str) -> Kind {
         Kind::new(text).unwrap()

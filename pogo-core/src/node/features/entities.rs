@@ -45,6 +45,15 @@ pub(in crate::node) fn resolve(node: &Node, mut spec: ChildSpec) -> ChildSpec {
 
 /// Returns the mode of a child whose `spec` names none, or `None` for the scope's default.
 pub(in crate::node) fn implied_mode(node: &Node, spec: &ChildSpec) -> Option<Exclusivity> {
+    if let Some(argument) = node.config.strict_arguments.get(&spec.kind) {
+        if spec.args.text(argument).is_none() || spec.fits(Exclusivity::Strict).is_err() {
+            return None;
+        }
+        if node.session.capabilities.is_some() && node.strict_limitation().is_none() {
+            return Some(Exclusivity::Strict);
+        }
+    }
+
     let of_kind = mode_of_kind(node, &spec.kind);
     let live = node.children.get(&spec.id).and_then(Child::live_spec);
 

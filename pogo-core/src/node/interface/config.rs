@@ -77,6 +77,8 @@ pub struct Config {
     pub entities: BTreeMap<Kind, EntityMode>,
     /// The kinds that this member runs in shards. Their ids are reserved even before the shards exist (R45).
     pub sharded_kinds: BTreeSet<Kind>,
+    /// For each of these kinds, the argument that makes a child strict on a store, unless its spec names a mode (R25).
+    pub strict_arguments: BTreeMap<Kind, &'static str>,
     /// Whether `exclusivity` was `Singleton` until the first join resolved it.
     pub(crate) has_resolved_default: bool,
     /// Whether this member remains `Joining` until [`Input::ChecksPassed`](crate::node::Input::ChecksPassed) (R13).
@@ -151,6 +153,7 @@ impl Default for Config {
             declared_lists: BTreeMap::new(),
             entities: BTreeMap::new(),
             sharded_kinds: BTreeSet::new(),
+            strict_arguments: BTreeMap::new(),
             has_resolved_default: false,
             awaits_checks: false,
             pogo_version: None,

@@ -198,7 +198,7 @@ impl Node {
     }
 
     /// Returns why the backend cannot run strict children, or `None` if it can.
-    fn strict_limitation(&self) -> Option<String> {
+    pub(in crate::node) fn strict_limitation(&self) -> Option<String> {
         let capabilities = self.session.capabilities.as_ref();
         let claims = capabilities.map_or(Guarantee::Linearizable, |backend| backend.claims);
         let required = if self.config.accept_best_effort_claims {

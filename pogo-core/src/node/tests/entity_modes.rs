@@ -75,3 +75,43 @@ fn named_modes_and_other_kinds_are_unchanged() {
     solo.start(spec("x")).unwrap();
     assert_eq!(stored_mode(&solo), None);
 }
+
+fn scheduler(claims: Guarantee) -> TestNode {
+    let strict_arguments = [(Kind::new("k").unwrap(), "schedule")].into();
+    on_backend(claims, 0, &Config { strict_arguments, ..Config::default() })
+}
+
+fn scheduled() -> ChildSpec {
+    ChildSpec { args: Args::from_value(&json!({"schedule": "@daily"})), ..spec("x") }
+}
+
+#[test]
+fn argument_makes_a_child_strict_if_nothing_speaks_against_it() {
+    let available = Exclusivity::Available;
+    for (claims, spec, expected) in [
+        (Guarantee::Linearizable, scheduled(), Some(Exclusivity::Strict)),
+        (Guarantee::Linearizable, spec("x"), None),
+        (Guarantee::Linearizable, scheduled().exclusivity(available), Some(available)),
+        (Guarantee::Linearizable, scheduled().handover(crate::spec::Handover::StartFirst), None),
+        (Guarantee::BestEffort, scheduled(), None),
+        (Guarantee::None, scheduled(), None),
+    ] {
+        let mut solo = scheduler(claims);
+        solo.start(spec.clone()).unwrap();
+
+        assert_eq!(stored_mode(&solo), expected, "{claims}: {spec:?}");
+        assert!(matches!(solo.start(spec), Ok(Started::AlreadyPresent(_))));
+    }
+}
+
+#[test]
+fn replacement_follows_the_argument() {
+    let mut solo = scheduler(Guarantee::Linearizable);
+    solo.start(spec("x")).unwrap();
+
+    solo.request(request(scheduled(), StartMode::Replace));
+    assert_eq!(stored_mode(&solo), Some(Exclusivity::Strict));
+
+    solo.request(request(spec("x"), StartMode::Replace));
+    assert_eq!(stored_mode(&solo), None);
+}

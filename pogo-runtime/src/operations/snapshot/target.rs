@@ -7,7 +7,7 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, Kind, Scope},
-    membership::{Capabilities, MembershipError},
+    membership::{Capabilities, Guarantee, MembershipError},
     node::{
         Inspect,
         features::snapshot::{
@@ -195,7 +195,13 @@ impl Target {
         }
 
         let saved = spec.exclusivity.or_else(|| spec.resolved_exclusivity());
-        let mode = mode.or_else(|| self.mode_of_new(spec, saved, *self.modes.get(&spec.kind)?));
+        let mode = mode.or_else(|| match self.modes.get(&spec.kind) {
+            Some(of_kind) => self.mode_of_new(spec, saved, *of_kind),
+            // The child's arguments have made it strict, and this member may not know that rule.
+            None => saved.filter(|saved| {
+                *saved == Exclusivity::Strict && self.capabilities.claims == Guarantee::Linearizable
+            }),
+        });
         if mode == Some(Exclusivity::Singleton) { self.singleton_mode } else { mode }
     }
 
