@@ -26,6 +26,7 @@ use super::{
     queries::{ending, find, read_spec},
     rollout::verifier::Verifier,
     scheduled_runs,
+    stored_state::{self, CHANGE_OF_KIND},
     table::{printable, table, table_with_limits},
 };
 use crate::text::{self, segment};
@@ -239,6 +240,10 @@ pub(super) async fn replace(
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
     let (spec, replaced) = changed_spec(client, id, change).await?;
+    if replaced.as_ref().is_some_and(|old| old.kind != spec.kind) && !change.deletion.is_allowed() {
+        stored_state::check_none(client, [&spec.id], CHANGE_OF_KIND).await?;
+    }
+
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
 

@@ -9,6 +9,7 @@ use super::{
     jobs::TriggerArgs,
     options::{ChildFilter, ReplaceArgs, StartArgs, Target, WaitOptions, batch_size, wait_time},
     paging::Paging,
+    stored_state::StateDeletion,
 };
 use crate::text::duration;
 
@@ -90,6 +91,10 @@ pub(crate) enum ClientCommand {
     /// pruned, and the exit code is 1. A spec that no live member can run is applied with a warning. Nothing is
     /// pruned then either, and the exit code is 1 if there was a child to stop.
     ///
+    /// A lower `replicas` deletes the highest replicas, and a child that changes its kind loses its state. If such a child
+    /// has a stored state, the command changes nothing unless it gets --delete-state. For the replicas, --prune is enough.
+    /// --delete-state also lets the rollback of --rolling delete the children that it would otherwise only pause.
+    ///
     /// --rolling changes nothing and exits with code 1 if a spec is refused, no live member can run a spec, or a
     /// group changes its `spread-by`.
     ///
@@ -119,9 +124,9 @@ pub(crate) enum ClientCommand {
         /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Also stop children that have a stored state, and delete that state; `POGO_ACCEPT_LOSS=yes` implies this
-        #[arg(long)]
-        delete_state: bool,
+        /// Whether stored states may be deleted
+        #[command(flatten)]
+        deletion: StateDeletion,
         /// Wait up to this long for each child to stop [default: 5m]
         #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,

@@ -7,7 +7,6 @@ use std::{
 
 use hyper::Method;
 use pogo::Status;
-use pogo_backend::Waiver;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -19,9 +18,14 @@ use super::{
     printing::note,
     queries::find,
     rollout::verifier::Verifier,
-    scheduled_runs, stored_state,
+    scheduled_runs,
+    stored_state::{self, Operation, StateDeletion},
     table::printable,
 };
+use crate::text::exact_name;
+
+const STOP: Operation =
+    Operation { outcome: "nothing was stopped", name: "a stop", remedy: "use `pogo pause`" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -47,7 +51,7 @@ impl Action {
 pub(super) async fn stop(
     names: &[String],
     target: &Target,
-    deletes_state: bool,
+    deletion: StateDeletion,
     wait: Option<Duration>,
 ) -> Result<Answered, ClientError> {
     let client = &Client::about(names, target)?;
@@ -56,8 +60,9 @@ pub(super) async fn stop(
         resolved.insert(name.as_str(), groups::resolve(client, name).await?);
     }
 
-    if !deletes_state && !Waiver::Loss.is_given() {
-        stored_state::check_none(client, resolved.values().flatten()).await?;
+    if !deletion.is_allowed() {
+        let ids = resolved.values().flatten().map(|id| exact_name(id));
+        stored_state::check_none(client, ids, STOP).await?;
     }
 
     each(names, async |name| {

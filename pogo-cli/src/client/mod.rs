@@ -80,8 +80,8 @@ pub(crate) async fn run(command: ClientCommand) -> Result<Answered, ClientError>
         C::Replace { id, change, waiting, target } => {
             children::replace(&Client::of(&target)?, &id, &change, waiting).await
         }
-        C::Stop { ids, delete_state, wait, target } => {
-            control::stop(&ids, &target, delete_state, wait).await
+        C::Stop { ids, deletion, wait, target } => {
+            control::stop(&ids, &target, deletion, wait).await
         }
         C::Restart { ids, waiting, rolling, target } => {
             control::run(Action::Restart, &ids, &target, waiting.in_batches_of(rolling)).await

@@ -11,6 +11,7 @@ use std::{
 use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValuesParser};
 use pogo::{ChildSpec, Restart, Status};
 
+use super::stored_state::StateDeletion;
 use crate::text::{duration, label, option_name, target};
 
 /// Default of `--wait`.
@@ -115,9 +116,12 @@ pub(crate) struct SpecArgs {
 /// The spec fields that `pogo replace` can change.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReplaceArgs {
-    /// New kind
+    /// New kind; a child with a stored state also needs --delete-state
     #[arg(long, value_name = "KIND")]
     pub kind: Option<String>,
+    /// Whether a new kind may delete the stored state
+    #[command(flatten)]
+    pub deletion: StateDeletion,
     /// New arguments, as JSON
     #[arg(long, value_name = "JSON")]
     pub args: Option<String>,

@@ -43,6 +43,8 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answered, ClientError> {
     let cluster = Cluster::connect(client, args.set.as_deref()).await?;
 
     let before = cluster.children().await?;
+    preflight::check_states(&cluster, args, &files, &before).await?;
+
     let unrunnable = cluster.check(&files.specs).await?;
     let specs: Vec<_> = files.specs.iter().collect();
     let report = cluster.apply(&specs, args.dry_run || args.rolling.is_some()).await?;
@@ -78,7 +80,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answered, ClientError> {
     }
 
     // Print the changes that were made, even if the agent fails during pruning.
-    let pruned = prune::run(&cluster, &files, &before, args.prune, &mut record, &mut plan).await;
+    let pruned = prune::run(&cluster, &files, &before, args, &mut record, &mut plan).await;
     client.show(&plan, Plan::to_text)?;
     pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
 }

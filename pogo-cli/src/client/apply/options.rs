@@ -9,7 +9,10 @@ use std::{
 use clap::{ArgGroup, Args};
 
 use crate::{
-    client::options::{DEFAULT_TIMEOUT, Target, batch_size},
+    client::{
+        options::{DEFAULT_TIMEOUT, Target, batch_size},
+        stored_state::StateDeletion,
+    },
     text::{duration, option_name},
 };
 
@@ -24,6 +27,8 @@ pub(crate) struct ApplyArgs {
     /// Finished jobs are remembered, so that they do not run again
     #[arg(long)]
     pub(super) prune: bool,
+    #[command(flatten)]
+    pub(super) deletion: StateDeletion,
     /// Print the planned changes, field by field, without applying them
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -59,6 +64,11 @@ impl ApplyArgs {
             paths.insert(0, path.clone());
         }
         paths
+    }
+
+    /// Returns whether the children that the files no longer define may be stopped although they have a stored state.
+    pub(super) fn may_prune_states(&self) -> bool {
+        self.prune || self.deletion.is_allowed()
     }
 
     pub(super) const fn timeout(&self) -> Duration {

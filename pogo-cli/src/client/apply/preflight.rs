@@ -4,15 +4,40 @@ use std::collections::BTreeSet;
 
 use pogo::{ChildId, ChildSpec, monitor::Ending};
 
-use super::plan::Plan;
-use crate::client::{
-    outcome::ClientError,
-    queries::ending,
-    rollout::{
-        cluster::{Cluster, Failure},
-        watch::FailedChild,
+use super::{options::ApplyArgs, plan::Plan, prune};
+use crate::{
+    client::{
+        outcome::ClientError,
+        queries::ending,
+        rollout::{
+            cluster::{Children, Cluster, Failure},
+            watch::FailedChild,
+        },
+        stored_state::{self, CHANGE_OF_KIND},
     },
+    text::SpecFiles,
 };
+
+/// Fails if the files would delete a stored state, although no option allows that.
+pub(super) async fn check_states(
+    cluster: &Cluster<'_>,
+    args: &ApplyArgs,
+    files: &SpecFiles,
+    before: &Children,
+) -> Result<(), ClientError> {
+    if !args.deletion.is_allowed() {
+        let changes_kind =
+            |spec: &&ChildSpec| before.get(&spec.id).is_some_and(|child| child.kind != spec.kind);
+        let ids = files.specs.iter().filter(changes_kind).map(|spec| &spec.id);
+        stored_state::check_none(cluster.client, ids, CHANGE_OF_KIND).await?;
+    }
+
+    if !args.may_prune_states() {
+        let ids = prune::surplus_replicas(cluster, files, before).await?;
+        stored_state::check_none(cluster.client, &ids, prune::SCALING_DOWN).await?;
+    }
+    Ok(())
+}
 
 /// Returns a child that the plan creates or changes, although no member can run it.
 pub(super) fn unrunnable(plan: &Plan) -> Option<FailedChild> {

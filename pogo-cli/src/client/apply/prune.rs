@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pogo::{ChildId, ChildInfo, ChildSpec};
 
 use super::{
+    options::ApplyArgs,
     plan::Plan,
     record::{Change, Changes, Record},
 };
@@ -18,16 +19,23 @@ use crate::{
         readiness::is_suspended,
         rollout::cluster::{Children, Cluster},
         scheduled_runs,
+        stored_state::{self, Operation},
     },
     text::{REPLICA_OF, SpecFiles},
 };
 
-/// Stops the surplus replicas and, if `all` is set, prunes the other children that are not in the files.
+pub(super) const SCALING_DOWN: Operation = Operation {
+    outcome: "nothing was changed",
+    name: "the lower `replicas`",
+    remedy: "keep the number and use `pogo pause`",
+};
+
+/// Stops the surplus replicas and, with `--prune`, the other children that are not in the files.
 pub(super) async fn run(
     cluster: &Cluster<'_>,
     files: &SpecFiles,
     before: &Children,
-    all: bool,
+    args: &ApplyArgs,
     record: &mut Record,
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
@@ -35,24 +43,17 @@ pub(super) async fn run(
     let is_safe = plan.is_success() && plan.warnings.is_empty();
     let dry_run = plan.dry_run || !is_safe;
 
-    let keep: Vec<_> = files.sources.keys().collect();
-    let others = || before.values().filter(|child| !files.sources.contains_key(&child.id));
-    let surplus = others().filter(|child| {
-        child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
-    });
-    let mut ids: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
+    let mut ids = surplus_replicas(cluster, files, before).await?;
+    if !dry_run && !args.may_prune_states() {
+        // A replica may have stored its first state during the deploy.
+        let operation = Operation { outcome: "no replica was stopped", ..SCALING_DOWN };
+        stored_state::check_none(cluster.client, &ids, operation).await?;
+    }
+
     // Pruning covers only the deploy's own set, so only a surplus replica can be in another.
     let surplus = if cluster.set.is_none() { ids.clone() } else { BTreeSet::new() };
-
-    if all || (cluster.set.is_some() && !ids.is_empty()) {
-        let prunable: BTreeSet<_> = cluster.prunable(&keep).await?.into_iter().collect();
-        // Without a set, the surplus replicas are stopped even if they are in one.
-        if cluster.set.is_some() {
-            ids.retain(|id| prunable.contains(id));
-        }
-        if all {
-            ids.extend(prunable);
-        }
+    if args.prune {
+        ids.extend(prunable(cluster, files).await?);
     }
 
     let is_recorded = !dry_run && !ids.is_empty();
@@ -65,8 +66,8 @@ pub(super) async fn run(
     }
     let report = cluster.stop(ids.into_iter().collect(), dry_run).await?;
 
-    if is_safe && !all {
-        warn_of_leftovers(others(), files);
+    if is_safe && !args.prune {
+        warn_of_leftovers(unlisted(files, before), files);
     }
     if is_safe {
         plan.stopped = report.stopped;
@@ -84,6 +85,37 @@ pub(super) async fn run(
         record.save(cluster).await;
     }
     Ok(())
+}
+
+/// Returns the replicas that a lower `replicas` stops.
+pub(super) async fn surplus_replicas(
+    cluster: &Cluster<'_>,
+    files: &SpecFiles,
+    before: &Children,
+) -> Result<BTreeSet<ChildId>, ClientError> {
+    let surplus = unlisted(files, before).filter(|child| {
+        child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
+    });
+    let mut ids: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
+
+    // Without a set, the surplus replicas are stopped even if they are in one.
+    if cluster.set.is_some() && !ids.is_empty() {
+        let prunable = prunable(cluster, files).await?;
+        ids.retain(|id| prunable.contains(id));
+    }
+    Ok(ids)
+}
+
+fn unlisted<'a>(files: &SpecFiles, children: &'a Children) -> impl Iterator<Item = &'a ChildInfo> {
+    children.values().filter(|child| !files.sources.contains_key(&child.id))
+}
+
+async fn prunable(
+    cluster: &Cluster<'_>,
+    files: &SpecFiles,
+) -> Result<BTreeSet<ChildId>, ClientError> {
+    let keep: Vec<_> = files.sources.keys().collect();
+    Ok(cluster.prunable(&keep).await?.into_iter().collect())
 }
 
 /// Reads what a rollback needs to create the children `ids` again: their specs, and the sets of those in `surplus`.

@@ -32,6 +32,7 @@ use crate::{
             watch::{FailedChild, Outcome, Role, Times, Watch, default_healthy_for},
         },
         scheduled_runs,
+        stored_state::StateDeletion,
     },
     text::SpecFiles,
 };
@@ -74,6 +75,7 @@ pub(super) async fn deploy(
         specs,
         batch_size,
         times,
+        deletion: args.deletion,
         record,
         watch: Watch::new(times),
         conflicts: Conflicts::default(),
@@ -100,6 +102,7 @@ struct Deploy<'a> {
     specs: Specs<'a>,
     batch_size: NonZeroUsize,
     times: Times,
+    deletion: StateDeletion,
     record: &'a mut Record,
     watch: Watch,
     conflicts: Conflicts<'a>,
@@ -372,7 +375,8 @@ impl Deploy<'_> {
         }
 
         let result = self.rollback.insert(Plan::default());
-        Rollback::new(self.cluster, &self.record.changes, self.batch_size, self.times, result)
+        let changes = &self.record.changes;
+        Rollback::new(self.cluster, changes, self.batch_size, self.times, self.deletion, result)
             .run(failed.as_ref())
             .await?;
         if result.is_success() {

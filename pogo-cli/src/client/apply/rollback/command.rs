@@ -32,6 +32,7 @@ use crate::{
             watch::{Role, Times},
         },
         scheduled_runs,
+        stored_state::StateDeletion,
     },
     text::{REPLICA_OF, duration},
 };
@@ -41,6 +42,10 @@ use crate::{
 /// Restores the previous specs in batches, creates pruned children again without their state, and stops the
 /// children that the deploy created. Jobs are not repeated. Running the command again continues the same rollback;
 /// to go back further, apply the earlier files.
+///
+/// If the rollback would delete a stored state, by stopping a child or by changing its kind, it changes nothing unless it
+/// gets --delete-state. The run history of a scheduled program does not count. To keep the state of a created child and
+/// roll back the others, pause it first.
 ///
 /// A rollback cannot undo `pogo replace` or `pogo stop`. If either was used after the latest deploy, and the rollback
 /// would stop children, it only prints its plan and exits with code 1. To confirm, add `--stop-created` or name a
@@ -73,6 +78,8 @@ pub(crate) struct RollbackArgs {
     /// Stop the children that the deploy created, even if a child was replaced or stopped manually since
     #[arg(long)]
     stop_created: bool,
+    #[command(flatten)]
+    deletion: StateDeletion,
     /// Print the planned changes, field by field, without applying them
     #[arg(long)]
     dry_run: bool,
@@ -95,8 +102,12 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let size = args.rolling.or(record.rolling).unwrap_or(NonZeroUsize::MAX);
     let mut plan = Plan::default();
     plan.dry_run = args.dry_run;
-    let mut rollback = Rollback::new(&cluster, &record.changes, size, times, &mut plan);
-    if rollback.needs_confirmation(&args, &record).await? {
+    let mut rollback =
+        Rollback::new(&cluster, &record.changes, size, times, args.deletion, &mut plan);
+
+    let survey = Survey::take(&cluster, &record.changes).await?;
+    rollback.check_states(&survey).await?;
+    if rollback.needs_confirmation(&args, &record, &survey) {
         client.show(&plan, Plan::to_text)?;
         return Ok(Answered::Refused);
     }
@@ -146,19 +157,19 @@ fn choose(records: Vec<Record>, name: Option<&str>) -> Result<Record, ClientErro
 impl Rollback<'_> {
     /// Returns whether the rollback would delete children although the operator may mean a later, unrecorded change. If
     /// so, it explains that and turns the plan into a preview.
-    async fn needs_confirmation(
+    fn needs_confirmation(
         &mut self,
         args: &RollbackArgs,
         record: &Record,
-    ) -> Result<bool, ClientError> {
+        survey: &Survey,
+    ) -> bool {
         if args.name.is_some() || args.stop_created || record.changed_since.is_empty() {
-            return Ok(false);
+            return false;
         }
 
-        let survey = Survey::take(self.cluster, self.changes).await?;
         let created = survey.with(Step::Stop);
         if created.is_empty() {
-            return Ok(false);
+            return false;
         }
 
         note(format_args!(
@@ -167,7 +178,7 @@ impl Rollback<'_> {
         ));
         if args.dry_run {
             note("without --dry-run, this rollback needs --stop-created");
-            return Ok(false);
+            return false;
         }
         note(format_args!(
             "nothing was changed, because undoing the deploy would delete {}, including state and history; \
@@ -175,9 +186,9 @@ impl Rollback<'_> {
             names(&created)
         ));
 
-        self.preview(&survey, args.at_once);
+        self.preview(survey, args.at_once);
         self.plan.dry_run = true;
-        Ok(true)
+        true
     }
 
     async fn run_as_command(&mut self, args: &RollbackArgs) -> Result<(), ClientError> {

@@ -4,6 +4,7 @@
 //! replicas of its own group wait for it, and only if it was ready until its spec was restored.
 
 pub(crate) mod command;
+mod states;
 mod survey;
 
 use std::{
@@ -27,12 +28,14 @@ use crate::client::{
         watch::{Outcome, Role, Times, Watch},
     },
     scheduled_runs,
+    stored_state::StateDeletion,
 };
 
 /// One rollback. Its plan lists the children that it has created, changed and stopped.
 pub(super) struct Rollback<'a> {
     cluster: &'a Cluster<'a>,
     changes: &'a Changes,
+    deletion: StateDeletion,
     pacer: Pacer,
     watch: Watch,
     conflicts: Conflicts<'a>,
@@ -47,6 +50,7 @@ impl<'a> Rollback<'a> {
         changes: &'a Changes,
         size: NonZeroUsize,
         times: Times,
+        deletion: StateDeletion,
         plan: &'a mut Plan,
     ) -> Self {
         let mut conflicts =
@@ -60,6 +64,7 @@ impl<'a> Rollback<'a> {
         Self {
             cluster,
             changes,
+            deletion,
             pacer,
             watch: Watch::new(times),
             conflicts,
@@ -274,6 +279,8 @@ impl<'a> Rollback<'a> {
     }
 
     async fn stop(&mut self, ids: Vec<ChildId>, before: &Children) -> Result<(), ClientError> {
+        let ids = self.pause_stateful(ids).await;
+
         scheduled_runs::warn(ids.iter().filter_map(|id| before.get(id)), false);
         self.handled.extend(ids.iter().map(|id| (id.clone(), false)));
         self.plan.record_changes(self.cluster.stop(ids, false).await?);
