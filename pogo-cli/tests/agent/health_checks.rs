@@ -127,3 +127,59 @@ fn network_checks_pass_only_if_the_target_responds() {
         wait_for_text(&agent, id, &format!("(3 of 3): {url}: {reason}"));
     }
 }
+
+/// Returns replica `index` of a server that keeps running if it cannot listen on `port`.
+#[cfg(target_os = "linux")]
+fn server(index: u8, port: u16, shares_port: bool) -> Value {
+    let options = format!(
+        "LocalAddr => q(127.0.0.1:{port}), Listen => 100, ReusePort => {}",
+        u8::from(shares_port)
+    );
+    let script =
+        format!("perl -MIO::Socket::INET -e '$socket = IO::Socket::INET->new({options}); sleep'");
+    let health = json!({"tcp": format!("127.0.0.1:{port}"), "interval": "100ms", "start_period": "0s", "failure_threshold": 100});
+
+    let mut replica = spec(&script, health);
+    replica["labels"] = json!({"pogo.replica-of": "web", "pogo.replica-index": index.to_string()});
+    replica
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn replica_does_not_pass_with_the_response_of_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = agent(dir.path());
+    let port = pogo_conformance::free_address().unwrap().port();
+    for index in 0..2 {
+        submit(&agent, &format!("web-{index}"), &server(index, port, false));
+    }
+
+    let (loser, winner) = wait_for("one replica is refused, and the other runs", || {
+        [("web-0", "web-1"), ("web-1", "web-0")].into_iter().find(|(loser, winner)| {
+            let logs = agent.get(&format!("/v1/children/{loser}/logs")).body;
+            logs.contains(&format!("{winner} has the same port {port} on this member"))
+        })
+    });
+    wait_for_text(&agent, winner, "\"running\"");
+    assert!(!agent.get(&format!("/v1/children/{loser}/logs")).body.contains("check passed"));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn replicas_may_share_a_port_or_check_another_service() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = agent(dir.path());
+
+    let port = pogo_conformance::free_address().unwrap().port();
+    for index in 0..2 {
+        agent.run_child(&format!("shared-{index}"), &server(index, port, true));
+    }
+
+    let database = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = database.local_addr().unwrap().port();
+    for index in 0..2 {
+        agent.run_child(&format!("client-{index}"), &server(index, port, false));
+    }
+
+    assert_eq!(agent.children().iter().filter(|(_, _, state)| state == "running").count(), 4);
+}

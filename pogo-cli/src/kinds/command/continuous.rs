@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{
     DeadlineExpired, Environment, Process, ScheduleState, Settings, SharedPolicy,
     environment::replica_index,
-    health::Monitor,
+    health::{Monitor, Registration},
     output_capture::OutputCapture,
     termination::{ReportedProcess, stop_cause},
 };
@@ -34,18 +34,24 @@ pub(super) async fn run(
     let check = settings.health.as_ref().map(|health| health.resolve(index)).transpose()?;
     let capture = OutputCapture::new(output, cx);
     let environment = Environment::load(&capture, settings, cx, policy).await?;
+
     let mut process = Process::spawn(settings, &environment, cx).await?;
+    let registration =
+        check.as_ref().and_then(|check| Registration::new(cx.spec(), check, process.id()));
     capture.write(Pen::Pogo, "started".to_owned());
     process.capture(&capture);
     let mut process = ReportedProcess::new(process, &capture, cx);
+
     let unhealthy = if let Some(check) = check {
-        Monitor { check, settings, environment: &environment, capture: &capture, cx }
+        let registration = registration.as_ref();
+        Monitor { check, registration, settings, environment: &environment, capture: &capture, cx }
             .until_failed()
             .boxed()
     } else {
         cx.ready();
         pending().boxed()
     };
+
     let ended = tokio::select! {
         exit = process.exit() => Some(exit),
         _ = cx.stopping() => None,
@@ -58,6 +64,7 @@ pub(super) async fn run(
     if ended.as_ref().is_some_and(has_expired) {
         return finish_expired(process, &capture, cx).await;
     }
+
     process.terminate();
     if let Some(exit) = ended {
         // Processes that take longer are killed when `process` is dropped.
@@ -67,6 +74,7 @@ pub(super) async fn run(
         capture.write(Pen::Pogo, format!("ended: {how}"));
         return exit;
     }
+
     // The stop was requested, so any exit status is a success. If the grace period ends first,
     // this future is dropped, which kills all remaining processes.
     process.gone().await;

@@ -54,6 +54,10 @@ pub(super) fn start(mut command: Command) -> io::Result<Shim> {
 }
 
 impl Shim {
+    pub(super) const fn id(&self) -> i32 {
+        self.id
+    }
+
     /// Takes the stdout and stderr pipes, which the shim shares with its program.
     pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
         (self.child.stdout.take(), self.child.stderr.take())

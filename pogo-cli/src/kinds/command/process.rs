@@ -82,6 +82,11 @@ impl Process {
         })
     }
 
+    /// Returns the process id of the shim, from which the program's processes descend.
+    pub(super) const fn id(&self) -> i32 {
+        self.shim.id()
+    }
+
     /// Takes the program's stdout and stderr pipes. The program blocks unless they are read.
     pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
         self.shim.outputs()

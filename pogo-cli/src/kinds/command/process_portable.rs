@@ -38,6 +38,11 @@ impl Process {
         Ok(Self { child, group, stop: settings.stop() })
     }
 
+    /// Returns the program's process id, or 0 once it has exited.
+    pub(super) fn id(&self) -> i32 {
+        self.child.id().map_or(0, u32::cast_signed)
+    }
+
     /// Takes the program's stdout and stderr pipes. The program blocks unless they are read.
     pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
         (self.child.stdout.take(), self.child.stderr.take())

@@ -1,6 +1,9 @@
 //! Health checks, which decide when a program is ready and when it has to be restarted.
 
+#[cfg(target_os = "linux")]
+mod listeners;
 mod settings;
+mod siblings;
 mod timing;
 
 use std::io::Cursor;
@@ -11,8 +14,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-pub(super) use self::settings::{Check, HealthCheck};
 use self::{settings::Method, timing::Tracker};
+pub(super) use self::{
+    settings::{Check, HealthCheck},
+    siblings::Registration,
+};
 use super::{
     DESCENDANTS_TIMEOUT, Environment, Process, ScheduleState, Settings,
     output_capture::OutputCapture,
@@ -25,6 +31,7 @@ const OUTPUT_BYTES: u64 = 1024;
 /// Checks one run of a program.
 pub(super) struct Monitor<'a> {
     pub(super) check: Check,
+    pub(super) registration: Option<&'a Registration>,
     pub(super) settings: &'a Settings,
     pub(super) environment: &'a Environment,
     pub(super) capture: &'a OutputCapture,
@@ -53,7 +60,7 @@ impl Monitor<'_> {
             sleep(tracker.delay(start.elapsed())).await;
             let began = start.elapsed();
             let mut output = [Vec::new(), Vec::new()];
-            let Err(error) = self.check_once(&mut output).await else {
+            let Err(error) = self.check_once(tracker.has_passed, &mut output).await else {
                 if tracker.pass() {
                     self.capture.write(Pen::Pogo, "health check passed".to_owned());
                     self.cx.set_healthy();
@@ -78,12 +85,18 @@ impl Monitor<'_> {
         }
     }
 
-    async fn check_once(&self, output: &mut [Vec<u8>; 2]) -> Result<(), String> {
+    async fn check_once(&self, has_passed: bool, output: &mut [Vec<u8>; 2]) -> Result<(), String> {
         match &self.check.method {
-            Method::Probe(service) => probe(service)
-                .await
-                .outcome
-                .map_err(|error| format!("{}: {error}", service.target())),
+            Method::Probe(service) => {
+                let outcome = probe(service).await.outcome;
+                outcome.map_err(|error| format!("{}: {error}", service.target()))?;
+
+                // A program that has passed has its port, so a replica that starts later cannot take it.
+                match self.registration {
+                    Some(registration) if !has_passed => registration.check_responder().await,
+                    Some(_) | None => Ok(()),
+                }
+            }
             Method::Program { program, args } => {
                 let settings = Settings {
                     program: program.clone(),
