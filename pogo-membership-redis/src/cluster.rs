@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     address::Address, config::RedisConfig, connect::Connection, discovery::REFRESH_INTERVAL,
-    error::Failure, reply::Reply,
+    error::Failure, reply::Reply, server_info::query_text,
 };
 
 /// Refreshes the discovered addresses until the connection fails, and returns that error.
@@ -25,6 +25,23 @@ pub(crate) async fn track_nodes(config: &RedisConfig, connection: &Connection) -
         }
         sleep(REFRESH_INTERVAL).await;
     }
+}
+
+/// Counts the replicas in the shard of the connected node, including failed ones. Returns `None` if the user may not list them.
+pub(crate) async fn count_replicas(connection: &Connection) -> Result<Option<u16>, Failure> {
+    let nodes = query_text(connection, cmd("CLUSTER").arg("NODES")).await?;
+    Ok(nodes.as_deref().and_then(replicas_of_myself))
+}
+
+/// A line of `CLUSTER NODES` begins with a node's id, its address, its flags and the id of its primary.
+fn replicas_of_myself(nodes: &str) -> Option<u16> {
+    let is_myself = |line: &&str| {
+        line.split(' ').nth(2).is_some_and(|flags| flags.starts_with("myself,master"))
+    };
+    let id = nodes.lines().find(is_myself)?.split(' ').next()?;
+
+    let replicas = nodes.lines().filter(|line| line.split(' ').nth(3) == Some(id));
+    u16::try_from(replicas.count()).ok()
 }
 
 /// Returns the primaries and replicas in a `CLUSTER SLOTS` reply.

@@ -173,7 +173,8 @@ impl RedisConfig {
     }
 
     /// Sets how many replicas must acknowledge each write and lease renewal. By default, a member that stores state
-    /// waits for a majority of the most servers that the cluster has seen, and any other member for none.
+    /// waits for a majority of the most servers that the cluster has seen, or in a Redis Cluster for all replicas of
+    /// the shard. Any other member waits for none.
     ///
     /// A primary that reaches fewer replicas then acknowledges no write, and serves no read after the member's lease has
     /// expired. The user needs permission for `WAIT`.

@@ -1,6 +1,7 @@
 //! Decides what a write waits for, so that a crash or a failover of the server loses no acknowledged state.
 //!
 //! A write survives a restart once the primary has synced it, and a failover once a majority of the servers has it.
+//! A Redis Cluster can promote any replica, so there all replicas of the shard must have it.
 
 use std::{
     sync::{
@@ -13,12 +14,12 @@ use std::{
 use tokio::time::sleep;
 
 use crate::{
-    LOG,
+    LOG, cluster,
     connect::Connection,
     error::Failure,
     persistence::{Continuity, SyncPolicy},
     scripts::REQUIRE_REPLICAS,
-    server_info::info,
+    server_info::{field, info},
     store::Store,
 };
 
@@ -50,6 +51,7 @@ pub(crate) struct Learned(Arc<Requirements>);
 struct Requirements {
     replicas: AtomicU16,
     awaits_sync: AtomicBool,
+    is_cluster: AtomicBool,
     /// Whether a server has passed the check, so that a member may be running.
     is_admitted: AtomicBool,
     /// Whether the server has passed only because it has not restarted.
@@ -121,10 +123,12 @@ async fn inspect(
         learned.tracks_restarts.store(policy == SyncPolicy::Hidden, Ordering::Relaxed);
     }
 
+    learned.is_cluster.store(field(&info, "cluster_enabled") == Some("1"), Ordering::Relaxed);
+
     // One member's URL can lower the number for all. It cannot raise it, because a mistake would stop every write.
     match store.config.replicas {
         Some(count) => require_replicas(store, connection, "lower", count).await?,
-        None => raise_to_majority(store, connection, &info).await?,
+        None => follow_replicas(store, connection, learned, &info).await?,
     }
 
     let is_synced = matches!(policy, SyncPolicy::EachWrite | SyncPolicy::Awaitable);
@@ -162,7 +166,7 @@ pub(crate) async fn track_replicas(store: &Store, connection: &Connection) -> Re
 
         if store.config.replicas.is_none() {
             let replication = info(connection, Some("replication")).await?.unwrap_or_default();
-            raise_to_majority(store, connection, &replication).await?;
+            follow_replicas(store, connection, learned, &replication).await?;
         }
 
         // A server begins a new replication history when its first replica connects.
@@ -174,13 +178,24 @@ pub(crate) async fn track_replicas(store: &Store, connection: &Connection) -> Re
     }
 }
 
-/// Raises the stored number of replicas to a majority of the servers in `info`, and adopts it.
-async fn raise_to_majority(
+/// Adapts the stored number of replicas to the servers in `info`, and adopts it.
+async fn follow_replicas(
     store: &Store,
     connection: &Connection,
+    learned: &Requirements,
     info: &str,
 ) -> Result<(), Failure> {
-    require_replicas(store, connection, "raise", online_replicas(info).div_ceil(2)).await
+    let online = online_replicas(info);
+    if !learned.is_cluster.load(Ordering::Relaxed) {
+        return require_replicas(store, connection, "raise", online.div_ceil(2)).await;
+    }
+
+    // A node that has left the shard cannot be promoted. Unlike `INFO`, the cluster still lists an unreachable replica.
+    // The number stays above 0, so that the return of the only replica begins no period without a wait.
+    if let Some(listed) = cluster::count_replicas(connection).await? {
+        require_replicas(store, connection, "lower", listed.max(online).max(1)).await?;
+    }
+    require_replicas(store, connection, "raise", online).await
 }
 
 async fn require_replicas(

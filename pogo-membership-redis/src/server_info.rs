@@ -4,7 +4,7 @@ use pogo_core::{
     id::{ClusterName, Scope},
     membership::{Durability, MembershipError},
 };
-use redis::{Value, cmd};
+use redis::{Cmd, Value, cmd};
 
 use crate::{
     LOG,
@@ -84,7 +84,15 @@ pub(crate) async fn info(
     connection: &Connection,
     section: Option<&str>,
 ) -> Result<Option<String>, Failure> {
-    let reply = connection.query_optional(cmd("INFO").arg(section)).await?;
+    query_text(connection, cmd("INFO").arg(section)).await
+}
+
+/// Runs a command that replies with a report. Returns `None` if the command is denied or disabled.
+pub(crate) async fn query_text(
+    connection: &Connection,
+    command: &Cmd,
+) -> Result<Option<String>, Failure> {
+    let reply = connection.query_optional(command).await?;
     if let Value::VerbatimString { text, .. } = reply {
         return Ok(Some(text));
     }

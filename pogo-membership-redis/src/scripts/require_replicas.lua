@@ -1,5 +1,5 @@
--- Reads or changes the number of replicas that writes wait for. Only an operator lowers it, because an
--- isolated primary sees no replica.
+-- Reads or changes the number of replicas that writes wait for. Only an operator or a Redis Cluster's
+-- list of nodes lowers it, because an isolated primary sees no replica.
 -- ARGV: 'lower' or 'raise', the number, the number to start from if none is stored.
 -- Returns the stored number.
 local stored = tonumber(redis.call('HGET', META, 'replicas'))

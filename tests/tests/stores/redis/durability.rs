@@ -5,11 +5,12 @@ use std::{assert_matches, sync::Arc, time::Duration};
 use pogo::{Builder, ChildContext, StartError, Supervisor, entity::Entity, monitor::Health};
 use tokio::{process::Command, sync::mpsc, time::timeout};
 
-use super::{RedisServer, Settings, sentinel::wait_for_replication};
+use super::{REDIS, RedisServer, Settings, sentinel::wait_for_replication};
 use crate::{
     entities::wallet::Wallet,
     first_start::{bank, deposit},
     members::WITHIN,
+    server_host::{Subnet, Traffic},
     support::program,
     wait::eventually,
 };
@@ -296,4 +297,52 @@ async fn running_member_notices_a_new_replica() {
     })
     .await;
     assert_eq!(deposit(&member).await, 1);
+}
+
+/// Starts a Redis Cluster with one primary and two replicas.
+async fn shard() -> [Arc<RedisServer>; 3] {
+    let lines = vec!["cluster-enabled yes".to_owned()];
+    let settings = Settings { lines, ..Settings::default() };
+    let subnet = Subnet::private(&REDIS, Traffic::All).await;
+    let start = || RedisServer::start_on(subnet.clone(), settings.clone());
+    let (primary, first, second) = tokio::join!(start(), start(), start());
+
+    primary.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
+    let id = primary.admin(&["cluster", "myid"]).await;
+    for replica in [&first, &second] {
+        replica.meets(&primary).await;
+        replica.admin(&["cluster", "replicate", &id]).await;
+    }
+
+    eventually("the primary counts both replicas", WITHIN, || async {
+        let info = primary.admin(&["info", "replication"]).await;
+        let nodes = primary.admin(&["cluster", "nodes"]).await;
+        let counts = [info.matches("state=online").count(), nodes.matches("slave").count()];
+        if counts == [2, 2] { Ok(()) } else { Err(counts) }
+    })
+    .await;
+    primary.serves_cluster().await;
+    [primary, first, second]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_to_a_redis_cluster_waits_for_each_replica_until_that_leaves_the_shard() {
+    let [primary, _first, second] = shard().await;
+    let id = second.admin(&["cluster", "myid"]).await;
+    let member = bank(&url(&primary, "")).start().await.unwrap();
+    assert_eq!(deposit(&member).await, 1);
+
+    // The other replica would complete a majority.
+    second.kill().await;
+    let wallet = Wallet::named(&member, "ann").unwrap();
+    wallet.write(Wallet::deposit, ()).key("2").within(Duration::from_secs(1)).await.unwrap_err();
+    let joiner = bank(&url(&primary, "&name=b")).join_timeout(Duration::from_secs(5));
+    let error = joiner.start().await.unwrap_err();
+    assert!(error.to_string().contains("1 of `replicas=2`"), "{error}");
+
+    primary.admin(&["cluster", "forget", &id]).await;
+    let deposits = eventually("the member follows the shard", WITHIN * 2, || async {
+        wallet.write(Wallet::deposit, ()).key("2").await.map_err(|error| error.to_string())
+    });
+    assert_eq!(deposits.await, 2);
 }
