@@ -1,7 +1,8 @@
 //! Decides whether a server keeps its commits well enough for states and claims.
 //!
 //! An asynchronous standby is a reason to refuse only until the scope has passed this check once. A later read replica must
-//! not keep members from restarting, and the [timeline guard](crate::timeline) notices if it is promoted.
+//! not keep members from restarting, and the [timeline guard](crate::timeline) notices if it is promoted. If the server hides its
+//! timeline, the guard is off, and such a standby is always a reason to refuse.
 
 use pogo_backend::store::log_store::StoreError;
 use pogo_core::membership::{Durability, MembershipError};
@@ -12,6 +13,9 @@ const NO_FSYNC: &str =
     "the server has `fsync = off`, so a crash of its machine can lose commits: set `fsync = on`";
 const ASYNCHRONOUS_STANDBY: &str = "the server has a standby and `synchronous_standby_names` is empty, so a failover can lose \
     commits: name the standby in that setting, or add `lossless=yes` to the URL if no standby is ever promoted";
+const UNGUARDED_STANDBY: &str = "the server has a standby, `synchronous_standby_names` is empty and this role cannot read \
+    the timeline, so a failover can lose commits unnoticed: name the standby in that setting, let the role execute \
+    `pg_current_wal_lsn` and `pg_walfile_name`, or add `lossless=yes` to the URL if no standby is ever promoted";
 
 /// An ordinary role cannot see a sender's `sync_state`. A logical sender has a database, and backup tools give their names.
 const READ_STANDBYS: &str = "current_setting('synchronous_standby_names') = '' AND EXISTS (
@@ -46,11 +50,15 @@ pub(crate) async fn assess(
     if store.config.is_lossless {
         return Ok(None);
     }
-    if is_admitted {
-        tracing::warn!(target: LOG, "{ASYNCHRONOUS_STANDBY}");
-        return Ok(None);
+    if !is_admitted {
+        return Ok(Some(ASYNCHRONOUS_STANDBY));
     }
-    Ok(Some(ASYNCHRONOUS_STANDBY))
+    if !connection.timeline.is_visible() {
+        return Ok(Some(UNGUARDED_STANDBY));
+    }
+
+    tracing::warn!(target: LOG, "{ASYNCHRONOUS_STANDBY}");
+    Ok(None)
 }
 
 async fn has_asynchronous_standby(

@@ -59,6 +59,13 @@ pub(crate) struct Timeline {
     verdict: Mutex<Option<FailoverVerdict>>,
 }
 
+impl Timeline {
+    /// Returns whether the server shows its timeline, without which the guard notices no failover.
+    pub(crate) fn is_visible(&self) -> bool {
+        self.number.get().is_some()
+    }
+}
+
 /// The guard's requests on one connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimelineGuard<'a> {

@@ -4,7 +4,10 @@ use std::assert_matches;
 
 use pogo::{Builder, StartError, Supervisor};
 
-use super::{Card, PostgresServer, SCOPE, Service, Wallet, await_singletons, url, with_singleton};
+use super::{
+    Card, PostgresServer, SCOPE, Service, Wallet, await_singletons, servers_with_later_replica,
+    url, with_singleton,
+};
 
 fn builder(server: &PostgresServer, query: &str) -> Builder {
     Supervisor::builder(SCOPE).backend(url(&[&server.endpoint()], query))
@@ -82,4 +85,16 @@ async fn server_that_hides_its_timeline_and_statistics_works() {
     server.sql(HIDE).await;
 
     assert_works(&server, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_standby_is_refused_if_its_promotion_would_go_unnoticed() {
+    let [primary, _standby] = servers_with_later_replica().await;
+    primary.sql("REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC").await;
+
+    assert_refused(&primary, &["`pg_current_wal_lsn`", "`lossless=yes`"]).await;
+    assert_works(&primary, "lossless=yes").await;
+
+    primary.sql("GRANT EXECUTE ON FUNCTION pg_current_wal_lsn TO shop").await;
+    assert_works(&primary, "").await;
 }
