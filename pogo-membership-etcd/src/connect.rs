@@ -26,9 +26,23 @@ const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
 const PING_AFTER: Duration = Duration::from_secs(10);
 /// The first versions that do not drop events for a watcher that lags behind a compaction (etcd
 /// issue 17529).
-const FIRST_FIXED_VERSIONS: [(u32, u32, u32); 2] = [(3, 4, 31), (3, 5, 13)];
+const WATCH_FIXED_IN: &[Version] = &[(3, 4, 31), (3, 5, 13)];
+/// The first versions in which a replaced leader confirms no read (etcd issue 20418).
+const READS_FIXED_IN: &[Version] = &[(3, 4, 42), (3, 5, 28), (3, 6, 9)];
 const UNSUPPORTED_ENDPOINT: &str = "is `etcd grpc-proxy` or older than etcd 3.4, which Pogo does not support: list the \
      servers themselves, or use a TCP proxy such as `etcd gateway`";
+
+type Version = (u32, u32, u32);
+
+/// Whether a server's linearizable reads are always current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reads {
+    Current,
+    /// The version may have the bug, but the server is alone, so no other leader can replace it.
+    CurrentWhileAlone,
+    /// Each read must follow a [barrier](Connection::catch_up).
+    MayBeStale,
+}
 
 /// An established connection to one server.
 #[derive(Clone)]
@@ -41,6 +55,9 @@ pub(crate) struct Connection {
     pub(crate) term: u64,
     /// Whether this server version may silently drop watch events.
     pub(crate) may_skip: bool,
+    reads: Reads,
+    /// A key that the user may write, and that never exists.
+    barrier_key: String,
     user: Option<String>,
     request_timeout: Duration,
 }
@@ -142,14 +159,17 @@ impl Connection {
             config.logins.remove(login);
         }
 
-        let Inspection { response, may_skip, is_proxy } =
+        let Inspection { response, may_skip, reads, is_proxy } =
             checked.map_err(|error| at(Failure::of(&error, user.as_deref())))?;
         if is_proxy {
             return Err(misconfigured(format!("{endpoint} {UNSUPPORTED_ENDPOINT}")));
         }
 
         let term = term(response.header());
-        Ok((Self { client, kv, index, term, may_skip, user, request_timeout }, response))
+        let barrier_key = format!("{key}\0");
+        let connection =
+            Self { client, kv, index, term, may_skip, reads, barrier_key, user, request_timeout };
+        Ok((connection, response))
     }
 
     pub(crate) fn failure(&self, error: &etcd_client::Error) -> Failure {
@@ -172,19 +192,39 @@ impl Connection {
         }
     }
 
+    /// Makes sure that the next read finds every write that has been acknowledged so far.
+    ///
+    /// In some versions, a leader that has been replaced can take late heartbeat responses for a confirmation of a newer read
+    /// (etcd issue 20418). This then sends a *barrier* through the Raft log, and the server responds once it has applied all earlier
+    /// entries. The barrier deletes a missing key, which creates no revision and also succeeds on a full store.
+    pub(crate) async fn catch_up(&self) -> Result<(), Failure> {
+        if self.reads == Reads::MayBeStale {
+            let mut kv = self.kv.clone();
+            self.with_timeout(Box::pin(kv.delete(self.barrier_key.as_str(), None))).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this connection omits barriers because its server was alone, and that has changed.
+    pub(crate) async fn has_cluster_grown(&self) -> bool {
+        self.reads == Reads::CurrentWhileAlone
+            && self.with_timeout(is_alone(&self.client)).await.is_ok_and(|is_alone| !is_alone)
+    }
+
     /// Performs a linearizable read.
     pub(crate) async fn get(
         &self,
         key: impl Into<Vec<u8>>,
         options: Option<GetOptions>,
     ) -> Result<GetResponse, Failure> {
+        self.catch_up().await?;
+
         let mut kv = self.kv.clone();
         self.with_timeout(kv.get(key, options)).await
     }
 
-    /// Reads keys through the Raft log. An ordinary read can be stale after a server pause (etcd
-    /// issue 20418). A transaction with a write branch always goes through consensus, so this adds
-    /// one that never executes.
+    /// Reads keys through the Raft log. A transaction with a write branch always goes through
+    /// consensus, so this adds one that never executes.
     pub(crate) async fn get_via_consensus(
         &self,
         keys: impl IntoIterator<Item = Vec<u8>>,
@@ -247,6 +287,7 @@ async fn connect(
 struct Inspection {
     response: GetResponse,
     may_skip: bool,
+    reads: Reads,
     is_proxy: bool,
 }
 
@@ -259,8 +300,22 @@ async fn inspect(client: &Client, key: &str) -> Result<Inspection, etcd_client::
     let (status, is_proxy) =
         tokio::join!(maintenance.status(), Box::pin(is_grpc_proxy(client, key)));
 
-    let may_skip = status.is_ok_and(|status| may_skip(status.version()));
-    Ok(Inspection { response, may_skip, is_proxy: is_proxy? })
+    let version = status.ok().and_then(|status| parse_version(status.version()));
+    let may_skip = version.is_some_and(|version| is_before(version, WATCH_FIXED_IN));
+
+    let reads = if version.is_some_and(|version| !is_before(version, READS_FIXED_IN)) {
+        Reads::Current
+    } else if Box::pin(is_alone(client)).await.unwrap_or(false) {
+        Reads::CurrentWhileAlone
+    } else {
+        Reads::MayBeStale
+    };
+    Ok(Inspection { response, may_skip, reads, is_proxy: is_proxy? })
+}
+
+/// Returns whether the server is the only one in its cluster.
+async fn is_alone(client: &Client) -> Result<bool, etcd_client::Error> {
+    Ok(client.cluster_client().member_list().await?.members().len() == 1)
 }
 
 /// The result of a read through the Raft log.
@@ -287,15 +342,16 @@ async fn is_grpc_proxy(client: &Client, key: &str) -> Result<bool, etcd_client::
     Ok(first.is_some_and(|response| !response.canceled() && response.watch_id() != ID))
 }
 
-/// Returns whether a server of this version may silently drop watch events.
-fn may_skip(version: &str) -> bool {
+fn parse_version(version: &str) -> Option<Version> {
     let mut parts = version.split(['.', '-', '+']);
     let mut part = || parts.next().and_then(|part| part.parse::<u32>().ok());
-    let (Some(major), Some(minor), Some(patch)) = (part(), part(), part()) else { return false };
-    let version = (major, minor, patch);
+    Some((part()?, part()?, part()?))
+}
 
-    let same = FIRST_FIXED_VERSIONS.iter().find(|fixed| (fixed.0, fixed.1) == (major, minor));
-    same.map_or(version < FIRST_FIXED_VERSIONS[0], |least| version < *least)
+/// Returns whether `version` lacks a fix. `fixed_in` has the first fixed version of each minor release, in ascending order.
+fn is_before(version: Version, fixed_in: &[Version]) -> bool {
+    let same = fixed_in.iter().find(|fixed| (fixed.0, fixed.1) == (version.0, version.1));
+    same.or_else(|| fixed_in.first()).is_some_and(|fixed| version < *fixed)
 }
 
 /// Returns the result of a transaction's read of a single key.
@@ -319,19 +375,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_versions_that_may_skip_watch_events_are_recognized() {
-        for (version, may) in [
-            ("3.3.27", true),
-            ("3.4.23", true),
-            ("3.4.31", false),
-            ("3.5.12", true),
-            ("3.5.13", false),
-            ("3.5.13-rc.1", false),
-            ("3.6.0", false),
-            ("4.0.0", false),
-            ("", false),
+    fn server_versions_with_known_bugs_are_recognized() {
+        for (text, may_skip, may_be_stale) in [
+            ("3.3.27", true, true),
+            ("3.4.23", true, true),
+            ("3.4.31", false, true),
+            ("3.4.42", false, false),
+            ("3.5.12", true, true),
+            ("3.5.13", false, true),
+            ("3.5.13-rc.1", false, true),
+            ("3.5.28", false, false),
+            ("3.6.0", false, true),
+            ("3.6.9", false, false),
+            ("4.0.0", false, false),
         ] {
-            assert_eq!(may_skip(version), may, "{version}");
+            let version = parse_version(text).unwrap();
+            assert_eq!(is_before(version, WATCH_FIXED_IN), may_skip, "{text}");
+            assert_eq!(is_before(version, READS_FIXED_IN), may_be_stale, "{text}");
         }
+        assert_eq!(parse_version(""), None);
     }
 }

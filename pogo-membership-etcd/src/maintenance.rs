@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: &Shared) -> ! {
     let mut round = 0;
 
     loop {
-        if let Ok((connection, _)) = shared.link.connection() {
+        if let Ok((connection, mark)) = shared.link.connection() {
             let revision = shared.store_revision.load(Ordering::Acquire);
             let has_compacted = compact(shared, &connection, &mut history, revision).await;
             // Compaction frees space without a new revision, and so does an operator who has seen the warning.
@@ -63,6 +63,11 @@ pub(crate) async fn run(shared: &Shared) -> ! {
             {
                 tracing::debug!(target: LOG, ?why, "cannot expire the keys of departed members");
                 shared.has_departures.store(true, Ordering::Release);
+            }
+
+            // A new connection protects its reads against a change of the leader.
+            if round == 0 && Box::pin(connection.has_cluster_grown()).await {
+                shared.fail(mark, &Failure::Broken("the etcd cluster has grown".to_owned()));
             }
         }
 

@@ -324,8 +324,11 @@ impl Shared {
         let mark = admitted.id;
 
         let mut kv = connection.kv.clone();
-        let response: Result<TxnResponse, Failure> =
-            connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await;
+        let read = async {
+            connection.catch_up().await?;
+            connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await
+        };
+        let response: Result<TxnResponse, Failure> = read.await;
         let response = response.map_err(|failure| {
             self.fail(mark, &failure);
             failure.into_error(Intent::Read, 0)

@@ -7,7 +7,7 @@ use pogo_core::membership::{Expect, Put, PutOutcome};
 
 use crate::{
     each_store::{Setup, Store, on_each_store},
-    etcd::EtcdServer,
+    etcd::{EtcdCluster, EtcdServer},
     members::{Member, process},
     proxy::Route,
     redis::{self, RedisServer},
@@ -67,6 +67,33 @@ async fn etcd_writes_nothing_to_read_current_stamps() {
     let revision = server.revision().await;
     assert_stamps(&member, &puts).await;
     assert_eq!(server.revision().await, revision);
+}
+
+/// Returns whether a member's reads on `server` pass through the Raft log. Checks that they create no revision.
+async fn are_reads_logged(server: &EtcdServer) -> bool {
+    const ROUNDS: u64 = 50;
+    let member = Store::Etcd.join(&[server.endpoint()], CLUSTER, "ash").await;
+    let puts = [member.record("state/a", "value")];
+    member.applies(puts.to_vec()).await;
+
+    let revision = server.revision().await;
+    let index = server.raft_index().await;
+    for _ in 0..ROUNDS {
+        assert_stamps(&member, &puts).await;
+    }
+
+    assert_eq!(server.revision().await, revision);
+    server.raft_index().await >= index + ROUNDS
+}
+
+/// The server's bug needs duplicated and delayed messages between the servers, so this checks only its remedy.
+#[tokio::test]
+async fn etcd_reads_through_the_log_only_if_a_replaced_leader_could_confirm_a_read() {
+    assert!(!are_reads_logged(&*EtcdServer::start().await).await);
+
+    let cluster = EtcdCluster::start().await;
+    let server = &cluster.servers()[0];
+    assert_eq!(are_reads_logged(server).await, server.may_read_stale().await);
 }
 
 #[tokio::test]

@@ -78,6 +78,24 @@ impl EtcdServer {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
+    /// Returns the index of the last entry in the Raft log.
+    pub(crate) async fn raft_index(&self) -> u64 {
+        let status = self.json(&["endpoint", "status"]).await;
+        status[0]["Status"]["raftIndex"].as_u64().expect("missing raftIndex")
+    }
+
+    /// Returns whether this version can confirm a read after it has lost the leadership.
+    pub(crate) async fn may_read_stale(&self) -> bool {
+        let status = self.json(&["endpoint", "status"]).await;
+        let version = status[0]["Status"]["version"].as_str().expect("missing version");
+
+        [("3.4.", 42), ("3.5.", 28), ("3.6.", 9)].into_iter().any(|(minor, fixed)| {
+            version
+                .strip_prefix(minor)
+                .is_some_and(|patch| patch.parse().is_ok_and(|patch: u32| patch < fixed))
+        })
+    }
+
     pub(crate) async fn put(&self, key: &str, value: &str) {
         self.admin(&["put", key, value]).await;
     }
