@@ -10,7 +10,7 @@ use pogo_backend::store::{
 };
 use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
-    membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
+    membership::{Join, MemberInfo, MemberStatus, MembershipError, Session},
     time::Clock,
 };
 use tokio::sync::Mutex;
@@ -96,19 +96,22 @@ impl<'a> Attempt<'a> {
         &self,
         progress: &JoinProgress,
     ) -> Result<(MemberName, Option<Holder>), MembershipError> {
-        let is_other = |holder: &Holder| {
-            holder.info.as_ref().is_some_and(|info| info.id.boot != self.join.boot)
-        };
-
         let choice = &self.join.name;
         let mut number = 1;
         loop {
             let name = choice.nth(number)?;
             let stored = self.holder_after_proof(&name, progress).await?;
-            // The holder of an exact name may be dead. `join_as` waits to find out.
-            if matches!(choice, NameChoice::Exactly(_)) || !stored.as_ref().is_some_and(is_other) {
+            let registered = stored.as_ref().and_then(|holder| holder.info.as_ref());
+            let Some(other) = registered.filter(|info| info.id.boot != self.join.boot) else {
+                return Ok((name, stored));
+            };
+
+            // The holder may be dead. `join_as` waits to find out.
+            if !choice.allows_suffix() {
+                progress.check_holder(choice, &other.id)?;
                 return Ok((name, stored));
             }
+
             number += 1;
         }
     }

@@ -14,7 +14,7 @@ use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
-        NameChoice, Session,
+        Session,
     },
     time::WallTime,
 };
@@ -56,7 +56,7 @@ impl EtcdMembership {
             config,
             retained: Mutex::new(BTreeMap::new()),
             calls: Calls::new(NAME),
-            progress: JoinProgress::new(),
+            progress: JoinProgress::new().with_process_check(pogo_net::proof::is_running),
         }
     }
 
@@ -98,7 +98,7 @@ impl Membership for EtcdMembership {
     }
 
     async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
-        let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
+        let name = join.name.wished();
         tracing::debug!(target: LOG, %name, endpoints = ?self.config.endpoints, "joining");
 
         let servers = &self.config.endpoints;

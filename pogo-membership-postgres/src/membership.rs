@@ -53,7 +53,7 @@ impl PostgresMembership {
             durability: Mutex::new(Durability::Disk),
             loss_risk: Mutex::new(None),
             calls: Calls::new(NAME),
-            progress: JoinProgress::new(),
+            progress: JoinProgress::new().with_process_check(pogo_net::proof::is_running),
             has_attached: Arc::default(),
             row_witnesses: Mutex::default(),
         }

@@ -60,7 +60,7 @@ impl RedisMembership {
             assessment: Mutex::new(None),
             learned: OnceLock::new(),
             calls: Calls::new(NAME),
-            progress: JoinProgress::new(),
+            progress: JoinProgress::new().with_process_check(pogo_net::proof::is_running),
         }
     }
 

@@ -13,7 +13,7 @@ use std::{
 use pogo_core::{
     id::{BootId, MemberId, MemberName},
     invisible::Escaped,
-    membership::PROOF_SETTLING_TIME,
+    membership::{MembershipError, NameChoice, PROOF_SETTLING_TIME},
 };
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -72,6 +72,7 @@ pub struct JoinProgress {
     lease_waits: AtomicUsize,
     /// The processes whose death is proved, so that their leases need no wait, and the time of each proof.
     dead: Mutex<BTreeMap<BootId, Instant>>,
+    is_running: Option<fn(BootId) -> bool>,
 }
 
 /// Counts a wait for a lease until it is dropped.
@@ -90,7 +91,15 @@ impl JoinProgress {
             last: Mutex::new(None),
             lease_waits: AtomicUsize::new(0),
             dead: Mutex::new(BTreeMap::new()),
+            is_running: None,
         }
+    }
+
+    /// Sets the function that returns whether a process is known to be running.
+    #[must_use]
+    pub const fn with_process_check(mut self, is_running: fn(BootId) -> bool) -> Self {
+        self.is_running = Some(is_running);
+        self
     }
 
     /// Records that a page has arrived.
@@ -114,6 +123,25 @@ impl JoinProgress {
         true
     }
 
+    /// Checks whether the join should wait for the lease of `holder`, another process that has the name.
+    ///
+    /// A member that needs this exact name always waits, because a running process may be about to end.
+    ///
+    /// # Errors
+    /// Returns `NameTaken` if the member can take another name, and the holder is known to be running.
+    pub fn check_holder(
+        &self,
+        choice: &NameChoice,
+        holder: &MemberId,
+    ) -> Result<(), MembershipError> {
+        if matches!(choice, NameChoice::Preferred(_))
+            && self.is_running.is_some_and(|is_running| is_running(holder.boot))
+        {
+            return Err(MembershipError::NameTaken { name: holder.name.clone() });
+        }
+        Ok(())
+    }
+
     /// Awaits `expiry`, the end of the lease that holds `name`, and counts that as progress. Logs the wait after a second.
     pub async fn wait_for_lease<T>(&self, name: &MemberName, expiry: impl Future<Output = T>) -> T {
         let mut expiry = pin!(expiry);
@@ -130,7 +158,7 @@ impl JoinProgress {
                 tracing::info!(
                     target: JOIN_LOG,
                     name = %Escaped(name),
-                    "waiting for the lease of the previous process with this name to expire, which can take its whole `ttl`"
+                    "another process is registered with this name; waiting until it renews its lease or the lease expires, which can take its whole `ttl`"
                 );
             }
         }
@@ -170,6 +198,23 @@ mod tests {
         assert!(!progress.may_replace(&holder(2)).await);
         assert!(progress.may_replace(&holder(1)).await);
         assert_eq!(proved_at.elapsed(), PROOF_SETTLING_TIME);
+    }
+
+    #[test]
+    fn only_a_preferred_name_is_given_up_to_a_running_process() {
+        let name = MemberName::new("a").unwrap();
+        let holder = |boot| MemberId {
+            name: name.clone(),
+            incarnation: Incarnation::new(1),
+            boot: BootId::from_random(boot),
+        };
+        let progress =
+            JoinProgress::new().with_process_check(|boot| boot == BootId::from_random(1));
+
+        let preferred = NameChoice::Preferred(name.clone());
+        progress.check_holder(&preferred, &holder(1)).unwrap_err();
+        progress.check_holder(&preferred, &holder(2)).unwrap();
+        progress.check_holder(&NameChoice::Exactly(name.clone()), &holder(1)).unwrap();
     }
 
     #[test]

@@ -160,13 +160,21 @@ pub enum NameChoice {
     Exactly(MemberName),
     /// If this name is in use, append the lowest free suffix: `-2`, `-3` and so on.
     Suffixed(MemberName),
+    /// Like [`Exactly`](Self::Exactly), but the caller takes another name after `NameTaken`. If the backend can see that the
+    /// holder's process exists, it therefore fails at once, instead of waiting for that process to renew its lease or to end.
+    Preferred(MemberName),
 }
 
 impl NameChoice {
     /// Returns the requested name, without a suffix.
     pub const fn wished(&self) -> &MemberName {
-        let (Self::Exactly(name) | Self::Suffixed(name)) = self;
+        let (Self::Exactly(name) | Self::Suffixed(name) | Self::Preferred(name)) = self;
         name
+    }
+
+    /// Returns whether the backend appends a suffix to a name that is in use.
+    pub const fn allows_suffix(&self) -> bool {
+        matches!(self, Self::Suffixed(_))
     }
 
     /// Returns the candidate name for attempt `number`. Attempt 1 has no suffix.
@@ -193,7 +201,7 @@ impl NameChoice {
             if !is_taken(&name) {
                 return Ok(name);
             }
-            if matches!(self, Self::Exactly(_)) {
+            if !self.allows_suffix() {
                 return Err(MembershipError::NameTaken { name });
             }
             number += 1;

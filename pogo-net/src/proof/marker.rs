@@ -5,7 +5,7 @@
 //! pin is released. A marker that has its name but no lock therefore belongs to an address space that is gone.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     io::{self, Read, Write},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
@@ -33,7 +33,7 @@ pub(crate) struct Marker {
 
 impl Marker {
     pub(crate) fn create(directory: &Path, boot: BootId) -> io::Result<Self> {
-        let path = directory.join(format!("{PREFIX}{boot}"));
+        let path = path_of(directory, boot);
         let temporary = path.with_extension(u64::from_le_bytes(random()?).to_string());
         let file = sys::create_private_file(&temporary)?;
 
@@ -59,6 +59,16 @@ impl Drop for Marker {
             self.pin.release();
         }
     }
+}
+
+fn path_of(directory: &Path, boot: BootId) -> PathBuf {
+    directory.join(format!("{PREFIX}{boot}"))
+}
+
+/// Returns whether the process `boot` has a marker, and still holds its lock.
+pub(crate) fn is_locked(directory: &Path, boot: BootId) -> bool {
+    let marker = sys::open_own_memory_file(&path_of(directory, boot));
+    marker.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Returns the processes whose markers prove their death, in any cluster. Removes the markers that no member needs any longer.
@@ -113,9 +123,11 @@ mod tests {
         let directory = tempfile::tempdir_in(DIRECTORY).unwrap();
         let mut marker = Marker::create(directory.path(), BOOT).unwrap();
         assert_eq!(dead_processes(directory.path()), []);
+        assert!(is_locked(directory.path(), BOOT));
 
         // The kernel releases the pin, and runs no destructor.
         marker.pin.release();
+        assert!(!is_locked(directory.path(), BOOT));
         (directory, std::mem::take(&mut marker.path))
     }
 

@@ -6,7 +6,12 @@
 pub mod lifeline;
 pub(crate) mod marker;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use pogo_core::id::BootId;
 
 static IS_WITHHELD: AtomicBool = AtomicBool::new(false);
 
@@ -23,6 +28,13 @@ pub fn process_obstacle() -> Option<Obstacle> {
         return Some(Obstacle::Withheld);
     }
     cfg!(not(target_os = "linux")).then_some(Obstacle::Unsupported)
+}
+
+/// Returns whether a marker shows that the process `boot` is running on this machine. It may be frozen, or about to end.
+///
+/// The result is `false` for a process of another user, and for one that offers no proof.
+pub fn is_running(boot: BootId) -> bool {
+    marker::is_locked(Path::new(marker::DIRECTORY), boot)
 }
 
 /// The reason why a peer could not prove a member's death.

@@ -26,7 +26,15 @@ impl Requirements {
             return Err(list(Some(error.to_string()), &missing, joiner).unwrap_or(error));
         }
 
-        let mut result = joiner.first().await;
+        // A rejoin keeps its name, so only this attempt may give it up.
+        let mut attempt = joiner.clone();
+        if self.may_change_name
+            && let NameChoice::Exactly(name) = &joiner.join.name
+        {
+            attempt.join.name = NameChoice::Preferred(name.clone());
+        }
+
+        let mut result = attempt.first().await;
         if let Err(StartError::Join { source: MembershipError::NameTaken { name }, .. }) = &result
             && self.may_change_name
         {

@@ -192,7 +192,7 @@ impl StoreModel {
         };
         match choice {
             // The current holder may have crashed. The caller checks its lease next.
-            NameChoice::Exactly(name) => Ok(name.clone()),
+            NameChoice::Exactly(name) | NameChoice::Preferred(name) => Ok(name.clone()),
             NameChoice::Suffixed(_) => choice.choose(is_taken),
         }
     }

@@ -1,6 +1,10 @@
 //! Tests the start of a process while the lease of its crashed predecessor is still running.
 
-use std::{assert_matches, future::IntoFuture, process::Stdio};
+use std::{
+    assert_matches,
+    future::{IntoFuture, ready},
+    process::Stdio,
+};
 
 use futures_util::{FutureExt, future::join};
 use pogo::{StartError, Supervisor, entity::Entity, http::ServeError};
@@ -17,6 +21,7 @@ use crate::{
     first_start::{bank, deposit},
     guide::curl,
     members::{Member, WITHIN, joining},
+    strict::Process,
     supervisors::SCOPE,
     support::program,
     wait::eventually,
@@ -113,8 +118,41 @@ async fn join_that_fails_after_the_start_ends_the_service_with_its_error(store: 
     assert!(error.to_string().contains("refused the join"), "{error}");
 }
 
+/// The README's first cluster. With this lease, a member that waited for a renewal would not join during the test.
+async fn members_of_one_host_do_not_wait_for_its_name(store: Store) {
+    let server = store.start().await;
+    let url = store.url_with_calls(&server.endpoints(), "shop", "ttl=600s");
+    pogo::prepare(&url).await.unwrap();
+
+    let mut members = Vec::from([(); 3].map(|()| Process::start("singleton", &[&url])));
+    for member in &members {
+        let joined = || member.last("this member joined").ok_or_else(|| member.since(None));
+        eventually("the member joins", WITHIN, || ready(joined())).await;
+    }
+
+    // Dropping a process kills it.
+    while !members.is_empty() {
+        let relay = || members.iter().position(|member| member.last("relaying").is_some());
+        let at = eventually("the singleton runs", WITHIN, || ready(relay().ok_or(()))).await;
+        assert_eq!(members.remove(at).last("left the cluster"), None);
+    }
+}
+
+async fn scout_logs_no_departure(store: Store) {
+    let server = store.start().await;
+    drop(predecessor(store, &server.endpoints(), "shop", "600s").await);
+
+    let url = store.url(&server.endpoints(), "shop", &format!("{CALLS}&name=ash"));
+    let member = Process::start("singleton", &[&url]);
+    let started = || member.last("starting before the join").ok_or_else(|| member.since(None));
+    eventually("the scout has left", WITHIN, || ready(started())).await;
+    assert_eq!(member.last("left the cluster"), None);
+}
+
 on_each_store! {
     etcd: default, redis: default, postgres: default;
+    members_of_one_host_do_not_wait_for_its_name,
+    scout_logs_no_departure,
     service_answers_and_stops_without_waiting_for_the_lease,
     request_waits_for_the_join,
     start_still_returns_a_refusal,

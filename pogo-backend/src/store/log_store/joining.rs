@@ -11,9 +11,7 @@ use std::{
 
 use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
-    membership::{
-        Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session, holds::HoldDeadline,
-    },
+    membership::{Join, MemberInfo, MemberStatus, MembershipError, Session, holds::HoldDeadline},
 };
 use tokio::{sync::Notify, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -178,7 +176,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
                 return Ok((name, found.last));
             }
 
-            if matches!(choice, NameChoice::Exactly(_)) {
+            if !choice.allows_suffix() {
+                progress.check_holder(choice, &holder.id)?;
                 let expiry = self.wait_for_expiry(&name, holder);
                 let last = progress.wait_for_lease(&name, expiry).await?;
                 return Ok((name, last));

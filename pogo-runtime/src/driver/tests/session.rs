@@ -69,7 +69,7 @@ impl Membership for Shared {
         if let Some(refusal) = self.0.refusals.lock().unwrap().pop() {
             return Err(refusal);
         }
-        let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = join.name;
+        let name = join.name.wished().clone();
         let (feed, events) = mpsc::unbounded_channel();
         self.0.feeds.lock().unwrap().push(feed);
         let events = stream::unfold(events, |mut events| async {

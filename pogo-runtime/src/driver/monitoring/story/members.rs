@@ -30,8 +30,9 @@ pub(super) struct Members {
     is_excluded: bool,
     /// When the latest outage of the backend began, unless this member's session has outlasted it.
     outage_began: Option<Timestamp>,
-    /// A client logs neither its join nor its leave, because it may be a step in the start of a member.
-    pub(super) is_client: bool,
+    /// Whether the log has this member's join. A client logs neither its join nor its leave, because it may be a step in the
+    /// start of a member.
+    pub(super) is_join_logged: bool,
 }
 
 /// What the log has said about this member.
@@ -71,11 +72,11 @@ impl Members {
         }
 
         let me = views.iter().find(|view| view.is_me);
-        self.is_client = me.is_some_and(|me| me.role == Role::Client);
-        if self.is_client {
+        if me.is_some_and(|me| me.role == Role::Client) {
             return None;
         }
 
+        self.is_join_logged = true;
         let version = me.and_then(version_of);
         tracing::info!(target: LOG, %member, members, version, "this member joined the cluster");
         Some("this member joined".to_owned())

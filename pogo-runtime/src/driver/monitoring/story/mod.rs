@@ -106,7 +106,7 @@ impl Story {
     /// Logs the remaining summaries, and that this member has left.
     pub(crate) fn finish(&mut self, node: Inspect<'_>) {
         self.groups.flush(Timestamp::MAX, node);
-        if !self.members.is_client {
+        if self.members.is_join_logged {
             tracing::info!(target: LOG, member = %own_name(node), "this member left the cluster");
         }
     }
