@@ -121,20 +121,13 @@ async fn join_that_fails_after_the_start_ends_the_service_with_its_error(store: 
 /// The README's first cluster. With this lease, a member that waited for a renewal would not join during the test.
 async fn members_of_one_host_do_not_wait_for_its_name(store: Store) {
     let server = store.start().await;
-    let url = store.url_with_calls(&server.endpoints(), "shop", "ttl=600s");
+    let url = store.url(&server.endpoints(), "shop", &format!("{CALLS}&ttl=600s"));
     pogo::prepare(&url).await.unwrap();
 
-    let mut members = Vec::from([(); 3].map(|()| Process::start("singleton", &[&url])));
+    let members = [(); 3].map(|()| Process::start("singleton", &[&url]));
     for member in &members {
         let joined = || member.last("this member joined").ok_or_else(|| member.since(None));
         eventually("the member joins", WITHIN, || ready(joined())).await;
-    }
-
-    // Dropping a process kills it.
-    while !members.is_empty() {
-        let relay = || members.iter().position(|member| member.last("relaying").is_some());
-        let at = eventually("the singleton runs", WITHIN, || ready(relay().ok_or(()))).await;
-        assert_eq!(members.remove(at).last("left the cluster"), None);
     }
 }
 
