@@ -1,8 +1,9 @@
 //! The servers that a URL names.
 
-use std::{fmt, net::IpAddr};
+use std::{fmt, io, net::IpAddr};
 
 use pogo_backend::{BackendError, BackendUrl, HostPort, percent_decode};
+use tokio::net::lookup_host;
 use tokio_postgres::config::SslMode;
 
 use crate::error::setting;
@@ -26,14 +27,25 @@ impl Address {
         self.host.starts_with('/')
     }
 
-    /// Directs a client to this server.
-    pub(crate) fn configure(&self, client: &mut tokio_postgres::Config) {
-        client.host(&self.name).port(self.port);
+    /// Returns the server's current IP addresses. A Unix socket has none.
+    pub(crate) async fn resolve(&self) -> io::Result<Vec<IpAddr>> {
+        if self.is_unix_socket() {
+            return Ok(Vec::new());
+        }
 
-        if let Ok(ip) = self.host.parse() {
-            client.hostaddr(ip);
-        } else if self.is_unix_socket() {
-            client.ssl_mode(SslMode::Disable);
+        let found = lookup_host((self.host.as_str(), self.port)).await?;
+        Ok(found.map(|address| address.ip()).collect())
+    }
+
+    /// Directs a client to this server. The client tries `ips` in order, and does not resolve the name again.
+    pub(crate) fn configure(&self, client: &mut tokio_postgres::Config, ips: &[IpAddr]) {
+        client.port(self.port);
+
+        if self.is_unix_socket() {
+            client.host(&self.name).ssl_mode(SslMode::Disable);
+        }
+        for ip in ips {
+            client.host(&self.name).hostaddr(*ip);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Classification of PostgreSQL errors.
 
-use std::{error::Error as _, fmt::Write as _};
+use std::{error::Error as _, io};
 
 use pogo_backend::{
     BackendError,
@@ -19,6 +19,7 @@ pub(crate) const FULL: &str = "the server's disk is full: enlarge it, or delete 
 pub(crate) const READ_ONLY: &str =
     "the server is read-only: check its free disk space and `default_transaction_read_only`";
 pub(crate) const STANDBY: &str = "the server is a standby: add the primary to the URL's hosts";
+const CONNECT_REMEDY: &str = "; is PostgreSQL running there, and is the address right?";
 const PASSWORD_REMEDY: &str =
     "check the user, and `password_file` or POGO_POSTGRES_PASSWORD (`.pgpass` is not read)";
 
@@ -52,11 +53,7 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
         return of_server(error, config);
     }
 
-    let mut text = error.to_string();
-    if let Some(source) = error.source() {
-        _ = write!(text, ": {source}");
-    }
-
+    let mut text = with_source(error);
     if text.contains("password missing") {
         return StoreError::denied(
             NAME,
@@ -68,9 +65,36 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
     }
 
     if text.contains("error connecting") {
-        text.push_str("; is PostgreSQL running there, and is the address right?");
+        text.push_str(CONNECT_REMEDY);
     }
     broken(text)
+}
+
+/// Creates the error for a host name that cannot be resolved.
+pub(crate) fn unresolved(error: &io::Error) -> StoreError {
+    broken(format!("error connecting to server: {error}{CONNECT_REMEDY}"))
+}
+
+/// Explains why a server was verified although the URL does not ask for that. Returns `None` unless that check has failed.
+pub(crate) fn unverified_public_server(error: &Error) -> Option<StoreError> {
+    let text = with_source(error);
+    let remedy = if text.contains("does not support TLS") {
+        "set `ssl = on` on the server, or `sslmode=disable` to allow plain text"
+    } else if text.contains("invalid peer certificate") {
+        "set `sslrootcert` to the server's CA and connect to the name in its certificate, or set `sslmode=require` to \
+         encrypt without verification"
+    } else {
+        return None;
+    };
+
+    let reason = format!(
+        "a server at a public address must be verified unless `sslmode` or PGSSLMODE is set ({text}): {remedy}"
+    );
+    Some(StoreError::misconfigured(NAME, reason))
+}
+
+fn with_source(error: &Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |source| format!("{error}: {source}"))
 }
 
 /// Uses only the message, because the detail can quote stored values.

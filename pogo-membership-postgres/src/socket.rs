@@ -11,10 +11,11 @@ use pogo_backend::store::{lock, log_store::StoreError};
 use pogo_core::mutant::is_mutated;
 use tokio::{
     sync::{Notify, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_postgres::{
     AsyncMessage, Client, Error,
+    config::SslMode,
     error::{DbError, Severity},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -25,7 +26,7 @@ use crate::{
     address::Address,
     cancel::cancel,
     config::PostgresConfig,
-    error::{broken, classify},
+    error::{broken, classify, unresolved, unverified_public_server},
     values::{Argument, Reply},
 };
 
@@ -71,8 +72,16 @@ impl Socket {
         counter: &watch::Sender<()>,
     ) -> Result<Self, StoreError> {
         let within = config.connect_timeout;
+        let late =
+            |_elapsed| broken(format!("no connection within {within:?} (`connect_timeout`)"));
+
+        let began = Instant::now();
+        let ips = timeout(within, address.resolve()).await.map_err(late)?;
+        let route = config.tls.route(ips.map_err(|error| unresolved(&error))?);
+        let remaining = within.saturating_sub(began.elapsed());
+
         let mut settings = config.client.clone();
-        address.configure(&mut settings);
+        address.configure(&mut settings, &route.ips);
         // This timeout applies to each IP address of the host, and leaves time for a second one.
         settings.user(config.user()).connect_timeout(within / 2);
 
@@ -80,15 +89,19 @@ impl Socket {
         if !password.is_empty() {
             settings.password(password);
         }
-        config.tls.warn_if_unverified(settings.get_ssl_mode(), address);
-        let tls = config.tls.connector().await?;
 
-        timeout(within, Box::pin(Self::connect(&settings, address, tls, counter)))
-            .await
-            .map_err(|_late| {
-                broken(format!("no connection within {within:?} (`connect_timeout`)"))
-            })?
-            .map_err(|error| classify(&error, config))
+        if route.is_verified_by_default {
+            settings.ssl_mode(SslMode::Require);
+        } else {
+            config.tls.warn_if_unverified(settings.get_ssl_mode(), address);
+        }
+        let tls = config.tls.connector(route.verification).await?;
+
+        let login = Box::pin(Self::connect(&settings, address, tls, counter));
+        timeout(remaining, login).await.map_err(late)?.map_err(|error| {
+            let refusal = unverified_public_server(&error).filter(|_| route.is_verified_by_default);
+            refusal.unwrap_or_else(|| classify(&error, config))
+        })
     }
 
     async fn connect(

@@ -1,11 +1,16 @@
 //! TLS with the parameters of libpq.
+//!
+//! Unlike libpq, Pogo verifies a server at a public address unless `sslmode` says otherwise.
 
-use std::{env, sync::Once};
+use std::{env, net::IpAddr, sync::Once};
 
 use pogo_backend::{
     BackendError, BackendUrl, Reloading, Tls, TlsFiles, TlsParameters, store::log_store::StoreError,
 };
-use pogo_net::tls::client::{Verification, client_config};
+use pogo_net::{
+    private_address::is_private,
+    tls::client::{Verification, client_config},
+};
 #[cfg(feature = "aws-lc-rs")]
 use rustls::crypto::aws_lc_rs::default_provider;
 #[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]
@@ -53,6 +58,7 @@ pub(crate) struct TlsUrl {
     /// `None` if no connection uses TLS.
     files: Option<TlsFiles>,
     verification: Verification,
+    has_mode: bool,
 }
 
 impl TlsUrl {
@@ -72,6 +78,7 @@ impl TlsUrl {
         }
 
         let root = url.take_path(NAMES.ca).filter(|path| !path.is_empty());
+        let has_mode = url.clone().take("sslmode").is_some();
         let mode = take_mode(url, root.is_some())?;
         let (mode, ca) = if uses_tcp { trust(mode, root)? } else { (Mode::Disable, None) };
 
@@ -95,7 +102,7 @@ impl TlsUrl {
             Verification::None
         };
         let files = TlsFiles::take_as(url, NAMES, ca);
-        Ok(Self { files: (mode != Mode::Disable).then_some(files), verification })
+        Ok(Self { files: (mode != Mode::Disable).then_some(files), verification, has_mode })
     }
 
     pub(crate) fn read(self) -> Result<TlsSettings, BackendError> {
@@ -103,7 +110,7 @@ impl TlsUrl {
             Some(files) => files.reloading(files.clone().read_or_trust(NAME)?),
             None => Reloading::fixed(Tls::new()),
         };
-        Ok(TlsSettings { files, verification: self.verification })
+        Ok(TlsSettings { files, verification: self.verification, has_mode: self.has_mode })
     }
 }
 
@@ -158,13 +165,49 @@ fn trust(mode: Mode, root: Option<String>) -> Result<(Mode, Option<String>), Bac
 pub(crate) struct TlsSettings {
     files: Reloading<Tls>,
     pub(crate) verification: Verification,
+    /// Whether the URL or the environment sets `sslmode`.
+    has_mode: bool,
+}
+
+/// The addresses that one login tries, and what it checks about the server.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) ips: Vec<IpAddr>,
+    pub(crate) verification: Verification,
+    /// Whether the server must be verified only because its addresses are public.
+    pub(crate) is_verified_by_default: bool,
 }
 
 impl TlsSettings {
+    /// Chooses how to reach a server that has the addresses `ips`.
+    ///
+    /// Unless the user has set a mode or a way to authenticate the server, only a private address goes without
+    /// verification. A server that has both kinds of address is reached through its private ones. The outcome then does
+    /// not depend on which address responds.
+    pub(crate) fn route(&self, ips: Vec<IpAddr>) -> Route {
+        let configured =
+            |ips| Route { ips, verification: self.verification, is_verified_by_default: false };
+        if self.has_mode || self.verification != Verification::None {
+            return configured(ips);
+        }
+
+        let (private, public): (Vec<_>, Vec<_>) = ips.into_iter().partition(|ip| is_private(*ip));
+        if private.is_empty() && !public.is_empty() {
+            return Route {
+                ips: public,
+                verification: Verification::Full,
+                is_verified_by_default: true,
+            };
+        }
+        configured(private)
+    }
+
     /// Returns a connector with the current content of the files.
-    pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
+    pub(crate) async fn connector(
+        &self,
+        verification: Verification,
+    ) -> Result<MakeRustlsConnect, StoreError> {
         let tls = self.files.reload().await;
-        let verification = self.verification;
         let build = move || client_config(&tls, NAMES, verification, default_provider);
         let result = spawn_blocking(build).await.map_err(|error| unusable(error.to_string()))?;
 

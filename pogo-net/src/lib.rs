@@ -11,6 +11,7 @@ pub mod calls;
 pub mod local_address;
 pub mod local_user;
 pub mod parameter;
+pub mod private_address;
 pub mod proof;
 mod silence;
 pub mod stream;

@@ -44,7 +44,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `accept_loss=yes` | Allows a server that can lose commits. Members then only report a failover that may have lost some |
 /// | `ttl=15s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `password_file=FILE` | A file with only the password. Defaults to the password before `@`, then `POGO_POSTGRES_PASSWORD`, then `PGPASSWORD` |
-/// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. The mode defaults to `verify-full` with `sslrootcert`, to `require` with only `sslcert`, and otherwise to `prefer`. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
+/// | `sslmode`, `sslrootcert` | As in libpq, and ignored on a Unix socket. The mode defaults to `verify-full` with `sslrootcert`, or if the host has only public addresses and `channel_binding` is not `require`. Otherwise it defaults to `require` with `sslcert`, and to `prefer` without it, and only the host's private addresses are used. `allow` acts as `prefer`, which uses TLS whenever the server offers it. Without any root certificate file, `verify-full` uses the system's trust store |
 /// | `sslcert`, `sslkey`, `sslnegotiation`, `channel_binding` | As in libpq |
 /// | `host`, `hostaddr`, `port`, `user`, `dbname`, `options`, `application_name`, `fallback_application_name` | As in libpq. A host can be the directory of a Unix socket |
 /// | `target_session_attrs` | Must allow the primary |
@@ -225,6 +225,8 @@ fn login(
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use pogo_core::membership::Guarantee;
     use pogo_net::tls::client::Verification;
     use tokio_postgres::config::SslMode;
@@ -360,6 +362,31 @@ mod tests {
 
         let config = parsed("postgres://u@a?sslcert=Cargo.toml&sslkey=Cargo.toml");
         assert_eq!(config.client.get_ssl_mode(), SslMode::Require);
+    }
+
+    #[test]
+    fn server_with_only_public_addresses_is_verified_unless_a_mode_is_set() {
+        let [private, public] = ["10.0.0.1", "192.0.2.1"].map(|ip| ip.parse::<IpAddr>().unwrap());
+
+        for (query, mode, found, used, is_verified) in [
+            ("", None, vec![public], vec![public], true),
+            ("ssl=true", None, vec![public], vec![public], true),
+            ("sslcert=Cargo.toml&sslkey=Cargo.toml", None, vec![public], vec![public], true),
+            ("", None, vec![private], vec![private], false),
+            ("", None, vec![public, private], vec![private], false),
+            ("", None, vec![], vec![], false),
+            ("", Some("prefer"), vec![public], vec![public], false),
+            ("sslmode=require", None, vec![public, private], vec![public, private], false),
+            ("channel_binding=require", None, vec![public], vec![public], false),
+        ] {
+            let environment = |name: &str| mode.filter(|_| name == "PGSSLMODE").map(str::to_owned);
+            let config = parse_in(&format!("postgres://u@a?{query}"), &environment).unwrap().config;
+
+            let route = config.tls.route(found);
+            assert_eq!(route.ips, used, "{query} {mode:?}");
+            assert_eq!(route.verification == Verification::Full, is_verified, "{query} {mode:?}");
+            assert_eq!(route.is_verified_by_default, is_verified, "{query} {mode:?}");
+        }
     }
 
     #[test]
