@@ -1,6 +1,6 @@
 //! HTTP client for the agent API. Each request opens a new connection.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
@@ -12,7 +12,7 @@ use hyper::{
 };
 use pogo::http::Token;
 use pogo_http::client::{Body, HttpClient};
-use pogo_net::local_user::UserCheck;
+use pogo_net::{local_user::UserCheck, private_address::is_private};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -38,8 +38,7 @@ pub(crate) struct Connection {
     address: String,
     /// The path under which an application has mounted the API. Empty for an agent.
     prefix: String,
-    /// Whether to use HTTPS.
-    is_encrypted: bool,
+    scheme: Scheme,
     #[cfg(feature = "tls")]
     trust: Option<Arc<rustls::ClientConfig>>,
     /// The token that the user has given.
@@ -50,6 +49,15 @@ pub(crate) struct Connection {
     content_type: &'static str,
     /// How long to retry if the connection is refused.
     startup_timeout: Duration,
+}
+
+/// The scheme that the user has written before the address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scheme {
+    /// Plain HTTP, which carries a token only to a private address.
+    Unspecified,
+    Http,
+    Https,
 }
 
 /// A binary request body that is read while it is sent.
@@ -73,13 +81,16 @@ struct Refusal {
 impl Connection {
     /// Creates a client for the agent at `address`, which is `host:port` or a URL.
     pub(crate) fn new(address: &str, token: Option<Token>) -> Self {
-        let is_encrypted = address.starts_with("https://");
-        let address = address.split_once("://").map_or(address, |(_, address)| address);
+        let (scheme, address) = match address.split_once("://") {
+            Some(("https", address)) => (Scheme::Https, address),
+            Some((_, address)) => (Scheme::Http, address),
+            None => (Scheme::Unspecified, address),
+        };
         let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
         Self {
             address: address.to_owned(),
             prefix: prefix.trim_end_matches('/').to_owned(),
-            is_encrypted,
+            scheme,
             #[cfg(feature = "tls")]
             trust: None,
             token,
@@ -103,20 +114,30 @@ impl Connection {
 
     /// Returns a link that opens the dashboard with this connection's token.
     pub(super) async fn dashboard_link(&self) -> Result<String, ClientError> {
-        let scheme = if self.is_encrypted { "https" } else { "http" };
+        let scheme = if self.scheme == Scheme::Https { "https" } else { "http" };
         let url = format!("{scheme}://{}{}", self.address, self.prefix);
 
-        let token = self.token_for(&self.connect().await?);
+        let token = self.token_for(&self.connect().await?)?;
         Ok(token.map(|token| token.dashboard_link(&url)).unwrap_or(url))
     }
 
-    /// Returns the token to send to the other end of `stream`.
-    fn token_for(&self, stream: &TcpStream) -> Option<Token> {
-        if self.uses_local_token && is_own_process(stream) {
+    /// Returns the token to send to the other end of `stream`. Fails if it could cross the internet in plain text by accident.
+    fn token_for(&self, stream: &TcpStream) -> Result<Option<Token>, ClientError> {
+        let peer = stream
+            .peer_addr()
+            .map_err(|source| ClientError::Unreachable { address: self.address.clone(), source })?;
+        let ip = peer.ip().to_canonical();
+
+        if self.uses_local_token && is_own_process(stream, ip)? {
             // A member of this user has failed in the same way, and its response gives the remedy.
-            return Token::local().ok();
+            return Ok(Token::local().ok());
         }
-        self.token.clone()
+
+        if self.token.is_some() && self.scheme == Scheme::Unspecified && !is_private(ip) {
+            let target = format!("{}{}", self.address, self.prefix);
+            return Err(ClientError::PlainText { target, ip });
+        }
+        Ok(self.token.clone())
     }
 
     /// Enables connection retries, for an agent that is still starting.
@@ -245,7 +266,7 @@ impl Connection {
         body: Option<(Body, u64)>,
     ) -> Result<Response<Incoming>, ClientError> {
         let stream = self.connect().await?;
-        let token = self.token_for(&stream);
+        let token = self.token_for(&stream)?;
         let stream = self.encrypt(stream).await?;
         let client = HttpClient::new(stream).await.map_err(|error| self.broken(&error))?;
 
@@ -272,7 +293,7 @@ impl Connection {
     /// Performs the TLS handshake for HTTPS. Returns the stream unchanged for plain HTTP.
     #[cfg_attr(not(feature = "tls"), expect(clippy::unused_async, reason = "only TLS awaits"))]
     async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn Stream>, ClientError> {
-        if !self.is_encrypted {
+        if self.scheme != Scheme::Https {
             return Ok(Box::new(stream));
         }
 
@@ -370,9 +391,8 @@ impl Connection {
 
 /// Returns whether a process of this user on this machine is at the other end of `stream`. Another user could listen on
 /// a member's port while that member is down, and must not get the local token.
-fn is_own_process(stream: &TcpStream) -> bool {
-    let Ok(peer) = stream.peer_addr().map(|peer| peer.ip().to_canonical()) else { return false };
-    peer.is_loopback() && UserCheck::without_key(peer).check_tcp(stream).is_ok()
+fn is_own_process(stream: &TcpStream, peer: IpAddr) -> io::Result<bool> {
+    Ok(peer.is_loopback() && UserCheck::without_key(peer)?.check_tcp(stream).is_ok())
 }
 
 /// Converts a TLS handshake error into a message for the user.

@@ -24,7 +24,7 @@ pub(super) const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
     /// Address (HOST:PORT) or URL of the agent's HTTP API, with its path prefix if it has one; a dashboard link also
-    /// supplies the token
+    /// supplies the token. A public address needs `https://` or `http://`
     #[arg(long, env = "POGO_HTTP", hide_env_values = true, value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
     pub http: String,
     /// File containing the agent's bearer token; alternatively, put the token in `POGO_HTTP_TOKEN`. Your own members on this

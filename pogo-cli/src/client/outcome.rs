@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Write},
+    net::IpAddr,
     path::PathBuf,
 };
 
@@ -41,6 +42,17 @@ pub(crate) enum ClientError {
         address: String,
         /// The cause and the remedy.
         reason: String,
+    },
+    /// The token would have crossed the internet without TLS. No request was sent.
+    #[error(
+        "the token was not sent, because {ip} is a public address and the connection is not encrypted: use \
+         `--http https://{target}`, or `--http http://{target}` to send the token in plain text"
+    )]
+    PlainText {
+        /// The agent's address and path prefix.
+        target: String,
+        /// The address that the command has connected to.
+        ip: IpAddr,
     },
     /// The connection broke or timed out. The request may have been applied.
     #[error(
@@ -126,6 +138,7 @@ impl ClientError {
         matches!(
             self,
             Self::Address { .. }
+                | Self::PlainText { .. }
                 | Self::Token(_)
                 | Self::Usage(_)
                 | Self::Id(_)

@@ -14,6 +14,8 @@ mod compose;
 #[cfg(test)]
 mod container_init;
 #[cfg(test)]
+mod credentials;
+#[cfg(test)]
 mod data_syncs;
 #[cfg(test)]
 mod demo_on_slow_host;

@@ -62,7 +62,7 @@ impl Guard {
         self.policy.send_if_modified(|known| std::mem::replace(known, policy) != *known)
     }
 
-    /// Returns the token for a read from the API of the member at `peer`.
+    /// Returns the token for reading output from the API of the member at `peer`.
     pub(super) fn token_for_peer(&self, peer: SocketAddr) -> Option<Token> {
         self.policy.borrow().token_for_peer(peer).cloned()
     }

@@ -128,13 +128,13 @@ impl Policy {
         ApiError::new(StatusCode::FORBIDDEN, "local_only", error)
     }
 
-    /// Returns the weakest token that the member at `peer` may accept for a read.
+    /// Returns the full-access token that the member at `peer` may accept.
     pub(crate) fn token_for_peer(&self, peer: SocketAddr) -> Option<&Token> {
-        self.read.as_ref().or_else(|| match &self.full {
+        match &self.full {
             FullAccess::Configured(token) => Some(token),
             FullAccess::LocalToken(token) => peer.ip().is_loopback().then_some(token),
             FullAccess::LocalClients | FullAccess::Closed => None,
-        })
+        }
     }
 }
 
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn local_token_is_never_sent_to_another_machine() {
-        let policy = Policy { full: FullAccess::LocalToken(token("t")), read: None };
+        let policy = Policy { full: FullAccess::LocalToken(token("t")), read: Some(token("read")) };
         assert_eq!(policy.token_for_peer(LOCAL.parse().unwrap()), Some(&token("t")));
         assert_eq!(policy.token_for_peer(REMOTE.parse().unwrap()), None);
     }

@@ -18,6 +18,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     node::MemberView,
 };
+use pogo_net::private_address::is_private;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -42,15 +43,26 @@ pub(crate) async fn forward(
     peer: &MemberView,
     path: &str,
 ) -> Result<Response, String> {
-    let (address, is_encrypted) = http_address(peer).ok_or("it advertises no HTTP address")?;
+    let (address, is_encrypted) = safe_address(peer)?;
     let boot = peer.id.boot.to_string();
     let response = timeout(RESPONSE_TIMEOUT, send(api, address, is_encrypted, &boot, path)).await;
     let response = response.map_err(|_late| "the request timed out")?;
     let response = response.map_err(|why| format!("{address}: {why}"))?;
-    if response.status() == StatusCode::UNAUTHORIZED {
+    if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return Err("it rejected this member's token".to_owned());
     }
     Ok(response)
+}
+
+/// Like [`http_address`], but fails if the token would cross the internet in plain text.
+fn safe_address(member: &MemberView) -> Result<(SocketAddr, bool), String> {
+    let (address, is_encrypted) = http_address(member).ok_or("it advertises no HTTP address")?;
+    if !is_encrypted && !is_private(address.ip()) {
+        return Err(format!(
+            "{address} is a public address without HTTPS, so the token was not sent: enable HTTPS, or calls between members"
+        ));
+    }
+    Ok((address, is_encrypted))
 }
 
 /// Returns a member's HTTP address and whether it uses TLS. A wildcard IP is replaced by the IP of
@@ -124,20 +136,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{Pen, Settings, serve_with};
+    use crate::{Pen, Settings, Token, serve_with};
 
     #[tokio::test]
     async fn request_reaches_only_the_intended_process() {
         let builder = Supervisor::<MemoryOnly>::builder("proxy").backend("memory://proxy");
         let member = builder.start().await.unwrap();
-        let settings = Settings::default();
+        let mut settings = Settings::default();
+        settings.tokens.read = Token::new("read".to_owned());
+        let tokens = settings.tokens.clone();
         let id = ChildId::new("a/1").unwrap();
         settings.output.write(&id, ("m", 1), Pen::Stdout, "hello".to_owned());
         let server = serve_with(&member, "127.0.0.1:0", settings).await.unwrap();
         let mut peer = member.members().await.unwrap().remove(0);
         peer.http = Some(format!("http://{}", server.address().unwrap()));
 
-        let api = Interface::new(server.address().unwrap(), Settings::default());
+        let api =
+            Interface::new(server.address().unwrap(), Settings { tokens, ..Settings::default() });
         let path = logs_path(&id, 1, false, &peer.id.name);
         let body = forward(&api, &peer, &path).await.unwrap().collect().await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains("hello"), "{body:?}");
@@ -145,14 +160,29 @@ mod tests {
         assert!(forward(&api, &peer, &path).await.unwrap_err().contains("a different process"));
     }
 
+    fn member_at(http: &str, address: Option<&str>) -> MemberView {
+        let id = json!({"name": "a", "incarnation": 1, "boot": format!("{:032x}", 1)});
+        let member = json!({"id": id, "status": "active", "cordoned": false, "weight": 1, "labels": {},
+            "kinds": [], "version": "1", "is_me": false, "http": http, "address": address});
+        serde_json::from_value(member).unwrap()
+    }
+
+    #[test]
+    fn public_address_needs_https() {
+        let check = |http| safe_address(&member_at(http, Some("192.0.2.1:7946")));
+
+        for http in ["http://192.0.2.1:7900", "http://0.0.0.0:7900"] {
+            assert!(check(http).unwrap_err().contains("enable HTTPS"), "{http}");
+        }
+        for http in ["https://192.0.2.1:7900", "http://10.0.0.5:7900"] {
+            check(http).unwrap();
+        }
+    }
+
     #[test]
     fn wildcard_http_address_uses_the_backend_ip() {
         let address_of = |http: &str, address: Option<&str>| {
-            let id = json!({"name": "a", "incarnation": 1, "boot": format!("{:032x}", 1)});
-            let member = json!({"id": id, "status": "active", "cordoned": false, "weight": 1, "labels": {},
-                "kinds": [], "version": "1", "is_me": false, "http": http, "address": address});
-            http_address(&serde_json::from_value(member).unwrap())
-                .map(|(at, tls)| (at.to_string(), tls))
+            http_address(&member_at(http, address)).map(|(at, tls)| (at.to_string(), tls))
         };
         let found = |text: &str, tls| Some((text.to_owned(), tls));
         assert_eq!(address_of("http://127.0.0.1:7900", None), found("127.0.0.1:7900", false));

@@ -52,9 +52,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses an agent's address or URL into `HOST:PORT`, or `https://HOST:PORT` for HTTPS. A path prefix
-/// is preserved. A URL with a prefix belongs to an application's server, and may omit port 80 or 443. The token of
-/// a dashboard link is preserved too.
+/// Normalizes an agent's address or URL. The scheme, a path prefix and the token of a dashboard link are preserved.
+/// A URL with a prefix belongs to an application's server, and may omit port 80 or 443.
 ///
 /// # Errors
 /// Fails if the scheme, host, port or path is invalid.
@@ -71,7 +70,7 @@ fn target_url(text: &str) -> Result<String, String> {
     let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (scheme, default_port) = match scheme.to_ascii_lowercase().as_str() {
         "https" => ("https://", ":443"),
-        "http" if !prefix.is_empty() => ("", ":80"),
+        "http" => ("http://", ":80"),
         "" if !prefix.is_empty() && !host.is_empty() => ("", ""),
         _ => return address(text),
     };
@@ -155,10 +154,11 @@ mod tests {
             assert_eq!(address(text).as_deref(), Ok(read));
         }
         assert_eq!(target("HTTPS://host:1/").as_deref(), Ok("https://host:1"));
-        assert_eq!(target("http://host:1").as_deref(), Ok("host:1"));
+        assert_eq!(target("http://host:1").as_deref(), Ok("http://host:1"));
+        assert_eq!(target("host:1").as_deref(), Ok("host:1"));
         assert_eq!(target("host:1/admin/pogo/").as_deref(), Ok("host:1/admin/pogo"));
         assert_eq!(target("https://host/pogo").as_deref(), Ok("https://host:443/pogo"));
-        assert_eq!(target("http://[::1]/pogo").as_deref(), Ok("[::1]:80/pogo"));
+        assert_eq!(target("http://[::1]/pogo").as_deref(), Ok("http://[::1]:80/pogo"));
         for invalid in ["host/a", "/a", "ftp://host:1/a", "host:1/a?b", "host:1/#/", "host:1/a b"] {
             assert!(target(invalid).is_err(), "{invalid}");
         }

@@ -87,7 +87,8 @@ pub(super) async fn open(
         trust: Trust::default(),
     };
     let counters = Arc::new(Counters::default());
-    let security = SecurityContext::for_listener(&cluster, config.key, bound.addr.ip());
+    let security = SecurityContext::for_listener(&cluster, config.key, bound.addr.ip())
+        .map_err(|error| bind::misconfigured(error.to_string()))?;
     let calls = security.for_calls();
     let ways = Arc::new(CallTransport { security: calls, time_limit, switchboard: Arc::default() });
     let traffic = Arc::clone(&counters);

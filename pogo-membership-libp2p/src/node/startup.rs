@@ -61,15 +61,17 @@ pub(super) async fn open(
     settings: Settings<Libp2pConfig>,
     start: PeerId,
 ) -> Result<Opened<Node>, MembershipError> {
-    let users = user_check(&settings.config);
+    let users = user_check(&settings.config)?;
     Box::pin(open_checking(settings, start, &users)).await
 }
 
 /// Returns the check of a peer's user, which applies if the settings do not say which peers may join.
-pub(super) fn user_check(config: &Libp2pConfig) -> UserCheck {
+pub(super) fn user_check(config: &Libp2pConfig) -> Result<UserCheck, MembershipError> {
     // Such settings are valid only if all listen addresses are loopback.
     let addr = config.listen.first().filter(|_| !config.has_access_policy());
-    addr.and_then(Multiaddr::ip_addr).map_or_default(UserCheck::without_key)
+    let Some(ip) = addr.and_then(Multiaddr::ip_addr) else { return Ok(UserCheck::default()) };
+
+    UserCheck::without_key(ip).map_err(|error| misconfigured(error.to_string()))
 }
 
 pub(super) async fn open_checking(

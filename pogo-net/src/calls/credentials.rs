@@ -31,10 +31,10 @@ pub(super) struct Credentials {
 impl Credentials {
     pub(super) fn new(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Self> {
         let trusts_only_store = config.trusts_store && config.keys.is_none();
-        let shared = (!trusts_only_store).then(|| {
-            SecurityContext::for_listener(cluster, config.keys.clone(), config.bind.ip())
-                .for_calls()
-        });
+        let shared = (!trusts_only_store)
+            .then(|| SecurityContext::for_listener(cluster, config.keys.clone(), config.bind.ip()))
+            .transpose()?
+            .map(|security| security.for_calls());
         let key_pair = config.trusts_store.then(|| KeyPair::generate(cluster)).transpose()?;
 
         Ok(Self { shared, key_pair })

@@ -4,7 +4,8 @@
 //! member from an intruder. Gossip, libp2p and calls over a store therefore pass each connection through a [`UserCheck`],
 //! whichever side has opened it.
 //!
-//! Only Linux reveals the owner of a socket. On other systems, every peer is admitted.
+//! Only Linux reveals the owner of a socket. On other systems, and in a sandbox that lacks the lookup, every peer is admitted.
+//! No failure that another user can cause has that effect.
 
 mod owner;
 #[cfg(test)]
@@ -60,21 +61,28 @@ impl UserCheck {
     /// Returns the check for a member that has no key, and listens on `ip`.
     ///
     /// It admits every peer if `ip` is not loopback, or if the operator has set `POGO_ACCEPT_LOCAL_CLIENTS=yes`.
-    pub fn without_key(ip: IpAddr) -> Self {
+    ///
+    /// # Errors
+    /// Fails if the machine has run out of ports, file descriptors or memory.
+    pub fn without_key(ip: IpAddr) -> io::Result<Self> {
         if !is_loopback(ip) || Waiver::LocalClients.is_given() {
-            return Self::default();
+            return Ok(Self::default());
         }
         Self::admitting(ip, |own_user| own_user)
     }
 
     /// Returns a check that treats this process as another user, so that a test needs no second account.
     pub fn refusing_own_user(ip: IpAddr) -> Self {
-        Self::admitting(ip, |own_user| own_user ^ 1)
+        Self::admitting(ip, |own_user| own_user ^ 1).unwrap_or_default()
     }
 
-    fn admitting(ip: IpAddr, user: impl FnOnce(u32) -> u32) -> Self {
-        let enforced = Enforced::new(ip).inspect_err(|error| warn_of_gap("connections", error));
-        Self(enforced.ok().map(|own| Arc::new(Enforced { user: user(own.user), ..own })))
+    fn admitting(ip: IpAddr, user: impl FnOnce(u32) -> u32) -> io::Result<Self> {
+        let enforced = if_supported("connections", Enforced::new(ip)).map_err(|error| {
+            io::Error::other(format!(
+                "cannot find the users of local peers ({error}): free some ports, file descriptors or memory, and try again"
+            ))
+        })?;
+        Ok(Self(enforced.map(|own| Arc::new(Enforced { user: user(own.user), ..own }))))
     }
 
     /// Checks the other end of an accepted or dialled connection.
@@ -105,9 +113,9 @@ impl Enforced {
         let tcp = TcpListener::bind((ip, 0))?;
         let user = owners.of_listener(Protocol::Tcp, tcp.local_addr()?)?;
 
-        let udp = UdpSocket::bind((ip, 0))?;
-        let udp_owner = owners.of_listener(Protocol::Udp, udp.local_addr()?);
-        let covers_udp = udp_owner.inspect_err(|error| warn_of_gap("UDP and QUIC", error)).is_ok();
+        let udp_owner = UdpSocket::bind((ip, 0))
+            .and_then(|udp| owners.of_listener(Protocol::Udp, udp.local_addr()?));
+        let covers_udp = if_supported("UDP and QUIC", udp_owner)?.is_some();
 
         Ok(Self { user, owners, covers_udp, warnings: Throttle::new() })
     }
@@ -139,7 +147,15 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-fn warn_of_gap(traffic: &str, error: &io::Error) {
+/// Returns the result of a trial lookup, or `None` if this system has no lookups for `traffic`.
+fn if_supported<T>(traffic: &str, trial: io::Result<T>) -> io::Result<Option<T>> {
+    let error = match trial {
+        Ok(found) => return Ok(Some(found)),
+        // Another user can exhaust a resource on purpose, so that must not turn the check off.
+        Err(error) if is_exhaustion(&error) => return Err(error),
+        Err(error) => error,
+    };
+
     // On other systems the limit is documented, and a warning would appear at every local start.
     if cfg!(target_os = "linux") {
         tracing::warn!(
@@ -149,4 +165,18 @@ fn warn_of_gap(traffic: &str, error: &io::Error) {
             "cannot find the users of local peers, so every user of this machine is admitted: set `psk` to a key file"
         );
     }
+    Ok(None)
+}
+
+/// Returns whether the machine has run out of ephemeral ports, file descriptors or memory.
+#[cfg(target_os = "linux")]
+fn is_exhaustion(error: &io::Error) -> bool {
+    use libc::{EADDRINUSE, EMFILE, ENFILE, ENOBUFS, ENOMEM};
+
+    matches!(error.raw_os_error(), Some(EADDRINUSE | EMFILE | ENFILE | ENOBUFS | ENOMEM))
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn is_exhaustion(_error: &io::Error) -> bool {
+    false
 }

@@ -12,7 +12,7 @@ use crate::{
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 fn own_user() -> UserCheck {
-    UserCheck::admitting(LOCALHOST, |user| user)
+    UserCheck::admitting(LOCALHOST, |user| user).unwrap()
 }
 
 fn other_user() -> UserCheck {
@@ -105,8 +105,22 @@ async fn closed_socket_is_neither_admitted_nor_taken_for_another_user() {
 
 #[test]
 fn only_a_member_on_loopback_checks_users() {
-    assert!(UserCheck::without_key(Ipv4Addr::UNSPECIFIED.into()).0.is_none());
-    assert_eq!(UserCheck::without_key(LOCALHOST).0.is_none(), Waiver::LocalClients.is_given());
+    assert!(UserCheck::without_key(Ipv4Addr::UNSPECIFIED.into()).unwrap().0.is_none());
+    let on_loopback = UserCheck::without_key(LOCALHOST).unwrap();
+    assert_eq!(on_loopback.0.is_none(), Waiver::LocalClients.is_given());
+}
+
+#[test]
+fn only_a_system_without_lookups_turns_the_check_off() {
+    let trial = |errno| if_supported::<()>("test", Err(io::Error::from_raw_os_error(errno)));
+
+    for errno in [libc::EADDRINUSE, libc::EMFILE, libc::ENFILE, libc::ENOBUFS, libc::ENOMEM] {
+        assert_matches!(trial(errno), Err(_), "{errno}");
+    }
+    // Sandboxes and kernels without `sock_diag` fail in these ways.
+    for errno in [libc::EPERM, libc::EAFNOSUPPORT, libc::EPROTONOSUPPORT, libc::ENOENT] {
+        assert_matches!(trial(errno), Ok(None), "{errno}");
+    }
 }
 
 #[tokio::test]

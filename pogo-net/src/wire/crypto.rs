@@ -5,6 +5,7 @@
 use std::{
     fmt,
     hash::Hasher,
+    io,
     net::IpAddr,
     sync::{Arc, Mutex},
 };
@@ -95,9 +96,16 @@ impl SecurityContext {
     }
 
     /// Creates the context of a member that listens on `ip`. On loopback without a key, it refuses the peers of other users.
-    pub fn for_listener(cluster: &ClusterName, ring: Option<KeyRing>, ip: IpAddr) -> Self {
-        let users = if ring.is_some() { UserCheck::default() } else { UserCheck::without_key(ip) };
-        Self::with_keys(cluster, ring).checking_users(users)
+    ///
+    /// # Errors
+    /// As for [`UserCheck::without_key`].
+    pub fn for_listener(
+        cluster: &ClusterName,
+        ring: Option<KeyRing>,
+        ip: IpAddr,
+    ) -> io::Result<Self> {
+        let users = if ring.is_some() { UserCheck::default() } else { UserCheck::without_key(ip)? };
+        Ok(Self::with_keys(cluster, ring).checking_users(users))
     }
 
     /// Makes every handshake pass `users`.

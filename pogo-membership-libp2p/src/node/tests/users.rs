@@ -53,8 +53,9 @@ async fn dialler_of_another_user_gets_no_link() {
 #[test]
 fn only_a_member_on_loopback_without_access_control_checks_users() {
     let key = pogo_backend::key::Key::generate().unwrap();
-    let is_checked =
-        |config| format!("{:?}", user_check(&config)) != format!("{:?}", UserCheck::default());
+    let is_checked = |config| {
+        format!("{:?}", user_check(&config).unwrap()) != format!("{:?}", UserCheck::default())
+    };
 
     assert_eq!(is_checked(loopback()), !pogo_backend::Waiver::LocalClients.is_given());
     assert!(!is_checked(loopback().pre_shared_key(key)));
