@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     command::shell,
@@ -74,25 +74,56 @@ fn read_until(stream: &mut impl BufRead, end: &str) -> String {
     text
 }
 
-#[test]
-fn no_route_shows_env_values_to_the_read_token() {
-    let dir = tempfile::tempdir().unwrap();
-    let member = member_with_tokens(dir.path());
-    let get = |path: &str, token| request(&format!("GET {path}"), token, "");
+fn get(path: &str, token: &str) -> String {
+    request(&format!("GET {path}"), token, "")
+}
+
+/// Asserts that no route shows [`SECRET`] to the read-only token. `id` is the child that has it.
+fn assert_hidden_from_readers(member: &Member, id: &str) {
     let api = member.agent.send(&get("/v1/openapi.json", "read")).json();
     let paths = api["paths"].as_object().unwrap().keys().map(String::as_str).chain(["/v1/live"]);
     for path in
-        paths.map(|path| path.replace("{id}", "p").replace("{name}", "a").replace("{item}", "1"))
+        paths.map(|path| path.replace("{id}", id).replace("{name}", "a").replace("{item}", "1"))
     {
         let mut stream = open(&member.agent, &get(&path, "read"));
         let is_stream = read_until(&mut stream, "\r\n\r\n").contains("text/event-stream");
         let body = if is_stream {
-            read_until(&mut stream, "\"p\"")
+            read_until(&mut stream, &format!("{id:?}"))
         } else {
             std::io::read_to_string(stream).unwrap()
         };
         assert!(!body.contains(SECRET), "{path}: {body}");
     }
+}
+
+/// Starts a program with full access, and waits until its status contains `text`.
+fn start_until(member: &Member, id: &str, args: &Value, text: &str) {
+    let spec = json!({"kind": "command", "args": args}).to_string();
+    let answer = member.agent.send(&request(&format!("PUT /v1/children/{id}"), "write", &spec));
+    assert_eq!(answer.status, 200, "{answer:?}");
+
+    let read = get(&format!("/v1/children/{id}"), "write");
+    wait_for(text, || member.agent.send(&read).body.contains(text).then_some(()));
+}
+
+#[test]
+fn no_route_shows_the_query_of_a_health_check_to_the_read_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = member_with_tokens(dir.path());
+    let mut args = shell(FOREVER);
+    // The agent refuses this request, so the check fails.
+    let url = format!("http://{}/health?key={SECRET}", member.agent.address);
+    args["health"] = json!({"http": url, "interval": "100ms", "start_period": "0s"});
+    start_until(&member, "checked", &args, "health check failed");
+
+    assert_hidden_from_readers(&member, "checked");
+}
+
+#[test]
+fn no_route_shows_env_values_to_the_read_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = member_with_tokens(dir.path());
+    assert_hidden_from_readers(&member, "p");
     for path in ["/v1/specs", "/v1/children/p", "/v1/children/p/spec"] {
         assert!(member.agent.send(&get(path, "read")).body.contains(r#""env":"<redacted>""#));
         assert!(member.agent.send(&get(path, "write")).body.contains(SECRET));

@@ -89,7 +89,11 @@ impl Monitor<'_> {
         match &self.check.method {
             Method::Probe(service) => {
                 let outcome = probe(service).await.outcome;
-                outcome.map_err(|error| format!("{}: {error}", service.target()))?;
+                outcome.map_err(|error| {
+                    // The read-only token sees this reason, and a query can contain a secret.
+                    let target = service.target().to_string();
+                    format!("{}: {error}", target.split('?').next().unwrap_or_default())
+                })?;
 
                 // A program that has passed has its port, so a replica that starts later cannot take it.
                 match self.registration {
