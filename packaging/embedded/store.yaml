@@ -1,6 +1,6 @@
 # A service that embeds Pogo, on PostgreSQL. Every pod runs workers, so the Deployment can scale freely.
 # Needs Kubernetes 1.31 or newer.
-# Replace the image tenants:local with that of your service, and create its secret:
+# Replace the image tenants:local with that of your service, and create its secret unless you have done that already:
 #
 #     kubectl create secret generic tenants --from-literal=token="$(openssl rand -hex 24)" \
 #         --from-file=ca.pem --from-file=password=password.txt
@@ -66,7 +66,7 @@ spec:
           ports:
             - {name: http, containerPort: 3000}
             - {name: calls, containerPort: 7947}
-          # The service responds only once it has joined.
+          # The service responds only once it has reached the database and read the cluster's state.
           startupProbe:
             httpGet: {path: /pogo/healthz, port: http}
             periodSeconds: 2
