@@ -143,10 +143,9 @@ impl Driver {
 
     async fn wait(&mut self) -> Trigger {
         self.dispatcher.observers.flush(self.node.inspect());
-        let clocks = self.clock.now();
-        let now = clocks.mono;
+        let now = self.clock.now().mono;
         self.problems.flush(now);
-        self.story.note_readiness(clocks, self.node.inspect());
+        self.story.note_readiness(now, self.node.inspect());
         self.story.flush(now, self.node.inspect());
         self.waits.log_if_due(now, self.node.inspect());
 
@@ -452,7 +451,7 @@ impl Driver {
             Output::Event(event) => {
                 self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
                 self.waits.note(now.mono, &event);
-                self.story.note(now, &event, self.node.inspect());
+                self.story.note(now.mono, &event, self.node.inspect());
 
                 if self.lacks_listener
                     && matches!(event, pogo_core::node::Event::Member(_))

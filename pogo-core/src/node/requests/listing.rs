@@ -267,6 +267,11 @@ impl<'a> Inspect<'a> {
         Some((desired.stamp(), desired.spec().is_some()))
     }
 
+    /// Returns the hybrid clock time of the latest write that this member knows. It can be ahead of the wall clock.
+    pub const fn latest_write(&self) -> u64 {
+        self.0.generators.hlc.last()
+    }
+
     /// Returns a child's spec even if it has completed, or `None` if it is unknown or terminated.
     pub fn spec(&self, id: &ChildId) -> Option<&'a ChildSpec> {
         let desired = self.0.children.get(id)?.desired()?;

@@ -7,7 +7,7 @@ use pogo_core::{
     invisible::Escaped,
     node::{Inspect, StopReason},
     shard,
-    time::{Now, Timestamp},
+    time::Timestamp,
 };
 use tracing::field::display;
 
@@ -24,7 +24,9 @@ const AFTERMATH: Duration = Duration::from_secs(15);
 pub(super) struct Groups {
     open: BTreeMap<(Kind, Action), Group>,
     /// The latest change of the members, and its time.
-    change: Option<(String, Now)>,
+    change: Option<(String, Timestamp)>,
+    /// The hybrid clock time of the last write before that change.
+    last_write_before_change: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,9 +52,10 @@ struct Group {
 
 impl Groups {
     /// Ends the open groups, so that the runs that follow a change of the members get their own line.
-    pub(super) fn begin_change(&mut self, now: Now, change: String, node: Inspect<'_>) {
+    pub(super) fn begin_change(&mut self, now: Timestamp, change: String, node: Inspect<'_>) {
         self.flush(Timestamp::MAX, node);
         self.change = Some((change, now));
+        self.last_write_before_change = node.latest_write();
     }
 
     /// Counts a run that this member starts, or stops for the reason `stop`.
@@ -66,8 +69,7 @@ impl Groups {
     ) {
         // A change of the members does not explain the start of a child that was created or changed since.
         let is_new = stop.is_none() && self.is_written_since_change(id, node);
-        let change =
-            self.change.as_ref().filter(|(_, at)| !is_new && now.since(at.mono) < AFTERMATH);
+        let change = self.change.as_ref().filter(|(_, at)| !is_new && now.since(*at) < AFTERMATH);
 
         // Calls wake and delete entities all day, which is no event for the cluster.
         let is_routine = matches!((stop, change), (None, None) | (Some(StopReason::Terminated), _));
@@ -94,9 +96,8 @@ impl Groups {
     }
 
     fn is_written_since_change(&self, id: &ChildId, node: Inspect<'_>) -> bool {
-        let Some((_, changed)) = &self.change else { return false };
-        node.record(id)
-            .is_some_and(|(stamp, _)| stamp.version.written_at() >= changed.wall.as_millis())
+        let written_at = node.record(id).map(|(stamp, _)| stamp.version.written_at());
+        written_at > Some(self.last_write_before_change)
     }
 
     pub(super) fn next_flush(&self) -> Option<Timestamp> {

@@ -10,7 +10,7 @@ use pogo_core::{
     id::{ChildId, Kind},
     invisible::Escaped,
     node::{Event, Inspect, StopReason},
-    time::{Now, Timestamp},
+    time::Timestamp,
 };
 
 use self::{groups::Groups, jobs::Jobs, members::Members};
@@ -28,11 +28,11 @@ pub(crate) struct Story {
 }
 
 impl Story {
-    pub(crate) fn note(&mut self, now: Now, event: &Event, node: Inspect<'_>) {
+    pub(crate) fn note(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         // The member is ready before its first run starts, but the driver checks that only after the outputs.
         self.note_readiness(now, node);
 
-        if let Some(change) = self.members.note(now.mono, event) {
+        if let Some(change) = self.members.note(now, event) {
             self.groups.begin_change(now, change, node);
         }
 
@@ -40,20 +40,20 @@ impl Story {
             self.jobs.on_member_gone(&member.name, *reason);
         } else if let Event::Child(child) = event {
             if is_job(&child.id, &child.kind) {
-                self.jobs.on_changed(now.mono, child, node);
+                self.jobs.on_changed(now, child, node);
             }
         } else if let Event::ChildGone { id } = event {
             self.jobs.forget(id);
         } else if let Event::RunStarted { id, attempt, .. } = event {
-            self.on_started(now.mono, id, *attempt > 1, node);
+            self.on_started(now, id, *attempt > 1, node);
         } else if let Event::RunStopping { id, reason, .. } = event {
-            self.on_stopping(now.mono, id, reason, node);
+            self.on_stopping(now, id, reason, node);
         }
     }
 
     /// Logs that this member has joined, once it is ready.
-    pub(crate) fn note_readiness(&mut self, now: Now, node: Inspect<'_>) {
-        if let Some(change) = self.members.note_readiness(now.mono, node) {
+    pub(crate) fn note_readiness(&mut self, now: Timestamp, node: Inspect<'_>) {
+        if let Some(change) = self.members.note_readiness(now, node) {
             self.groups.begin_change(now, change, node);
         }
     }
