@@ -150,7 +150,6 @@ async fn start(builder: pogo::Builder) -> Result<Supervisor, Box<dyn Error>> {
 
 /// Runs one member until it is asked to stop.
 async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dyn Error>> {
-    pogo::prepare(url).await?;
     // Unlike `start_child`, `children` retries while the store is slow or unavailable.
     let writer = ChildSpec::new::<Writer>("one", &())?;
     let member = start(builder(url, name, database).children([writer])).await?;

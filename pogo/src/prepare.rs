@@ -27,7 +27,8 @@ impl fmt::Debug for PrepareError {
 /// Prepares the backend of `url` for this release. Every member can call this before every start, on any backend.
 ///
 /// On PostgreSQL, it creates or upgrades Pogo's schema, as `pogo::postgres::migrate` does. It cannot tell a lost schema from a
-/// first start. After a loss of data, restore the database before you start the service.
+/// first start. After a loss of data, restore the database before you start the service. If the server is unavailable, the
+/// call retries for 15 s, as a member's start does by default.
 ///
 /// The other backends have no schema, so the call does nothing there. In particular, it does not initialize an empty etcd or
 /// Redis, because that store may have been wiped. Run `pogo init` once for a new cluster.
@@ -58,8 +59,27 @@ pub async fn prepare(url: &str) -> Result<(), PrepareError> {
 
 #[cfg(any(feature = "postgres", feature = "postgres-ring"))]
 async fn migrate(url: &str) -> Result<(), PrepareError> {
+    use tokio::time::{Duration, Instant, sleep};
+
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    const RETRY_DELAY: Duration = Duration::from_millis(250);
+
     let (config, cluster) = pogo_membership_postgres::PostgresConfig::from_url(url)?;
-    Ok(config.migrate(&cluster).await?)
+    let deadline = Instant::now() + TIMEOUT;
+    let mut is_logged = false;
+
+    loop {
+        let error = match config.migrate(&cluster).await {
+            Err(error) if error.is_retryable() && Instant::now() < deadline => error,
+            result => return Ok(result?),
+        };
+
+        if !is_logged {
+            tracing::info!(target: "pogo::supervisor::join", %error, timeout = ?TIMEOUT, "cannot prepare the backend yet; retrying");
+            is_logged = true;
+        }
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 #[cfg(not(any(feature = "postgres", feature = "postgres-ring")))]

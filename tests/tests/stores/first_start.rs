@@ -105,6 +105,16 @@ async fn prepare_creates_the_schema_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn prepare_waits_for_a_server_that_is_restarting() {
+    let server = Store::Postgres.start().await;
+    let url = url_without_new(Store::Postgres, &server.endpoints());
+    server.kill().await;
+
+    let (prepared, ()) = tokio::join!(biased; pogo::prepare(&url), server.start_again());
+    prepared.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn postgres_without_fsync_needs_the_waiver() {
     let server = crate::postgres::PostgresServer::start().await;
     server.sql("ALTER SYSTEM SET fsync = off").await;
