@@ -55,6 +55,8 @@ pub(crate) fn declare<D: Database>(database: D) -> Result<Builder, ChildError> {
     let nightly = Schedule::new("0 3 * * *")?.attempts(3);
 
     Ok(Supervisor::builder("tenants")
+        // This is the default for workers. Naming it lets a gossip member with `voter=no` start, and only call them.
+        .exclusivity(Exclusivity::Singleton)
         .job_with_state(workers, move |tenant, cx| work(database.clone(), tenant, cx))
         .cron_from(
             "digest",

@@ -1,4 +1,5 @@
 # A service that embeds Pogo, without a store. Three voters run the workers, and any number of non-voters call them.
+# If the non-voters declare the workers too, the builder must name their mode, as in `.exclusivity(Exclusivity::Singleton)`.
 # Needs Kubernetes 1.31 or newer.
 # Replace the image tenants:local with that of your service, and create its secret:
 #
