@@ -17,7 +17,7 @@
 use std::num::NonZeroU32;
 
 use super::{Facts, QuorumChild, Requirement, Takeover, waits::has_reported};
-use crate::{id::BootId, mutant::is_mutated};
+use crate::{id::BootId, mutant::is_mutated, node::cluster::Members};
 
 impl Takeover {
     /// Exempts children from the wait for the voter `failing`, which is still a member. See [`super::exemptions`].
@@ -56,7 +56,7 @@ impl Takeover {
         if is_any_missing && !is_mutated("replaced voter is overlooked") {
             return false;
         }
-        if !members.have_voters_agreed() || is_mutated("complete cluster waits") {
+        if !knows_voters_of_peers(members) || is_mutated("complete cluster waits") {
             return false;
         }
         let most = size.saturating_add(size.get() - 1);
@@ -75,7 +75,7 @@ impl Takeover {
         // If a view lists a new process, the view was published after that process joined. If the process has since lost
         // and regained its quorum, the view may predate the interruption.
         let is_first_quorum = self.is_newcomer && self.gains == self.gains_as_candidate + 1;
-        if !is_first_quorum || !facts.members.have_voters_agreed() {
+        if !is_first_quorum || !knows_voters_of_peers(facts.members) {
             return false;
         }
         let views = facts.members.voters().filter_map(|it| it.view.as_ref());
@@ -107,4 +107,16 @@ impl Takeover {
         self.quorum_deadlines()
             .any(|(other, until)| until > facts.now && self.voters.is_majority(other))
     }
+}
+
+/// Returns whether this member sees every voter that the other voters see.
+///
+/// The agreement shows that only for the active voters. A draining one may still give a quorum to a holder that this member
+/// has never met.
+fn knows_voters_of_peers(members: &Members) -> bool {
+    let inactive = members.voters().filter(|voter| !members.is_active(voter.info.id.boot));
+    let mut views = inactive.filter_map(|voter| voter.view.as_ref());
+
+    members.have_voters_agreed()
+        && views.all(|view| view.voters_outside(&[]).all(|boot| members.get(boot).is_some()))
 }
