@@ -15,6 +15,29 @@ pub(crate) fn member_starts_only_as_many_children_at_once_as_its_limit() {
     assert_eq!(most, 2);
 }
 
+/// `c1` and `c2` hang in turn at the only place of `m0`, and `c3` restarts each time that the place becomes free.
+#[test]
+pub(crate) fn move_waits_for_one_start_timeout_although_a_failing_child_restarts() {
+    let outcome = run("\
+set max-starts=1
+set default-restarts=true
+set start-timeout=30000ms
+0 boot m0
+0 boot m1
+1000 cordon m0 m0
+2000 start m1 c0
+4000 cordon m1 m1
+4000 uncordon m0 m0
+6000 start m0 c1,c2 start=hang
+6000 start m0 c3 then=panic:0ms
+100000 drain m1 300000ms
+400000 heal
+");
+
+    assert_eq!(started_on(&outcome, "m0", at(100_000)), ["c1", "c2", "c3"].into());
+    assert!(started_on(&outcome, "m0", at(131_000)).contains("c0"));
+}
+
 #[test]
 pub(crate) fn first_member_to_rejoin_after_an_outage_takes_nothing_over() {
     let for_each_member = |operation: &str| {

@@ -420,7 +420,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "any start ends the turn of a move",
         "the restarts of a failing child use up the turn of a move (R52)",
-        Over::Saved("failing-child-takes-the-turn-of-a-move"),
+        Over::Test(starts::move_waits_for_one_start_timeout_although_a_failing_child_restarts),
         1,
     ),
     of(
