@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo::entity::{Context, EffectContext, EffectId};
+use pogo::entity::{Context, EffectContext};
 use serde::{Deserialize, Serialize};
 use sqlx::{PgPool, query};
 
@@ -57,8 +57,10 @@ impl Order {
     }
 
     /// Stands for a payment provider. Returns whether it has accepted the card.
-    async fn charge(_pool: &PgPool, cents: i64, id: EffectId) -> std::io::Result<bool> {
-        tracing::info!("charging {cents} cents with the idempotency key {id}");
+    async fn charge(_pool: &PgPool, cents: i64, cx: EffectContext) -> std::io::Result<bool> {
+        // A restored order can be paid again under a new key, so the provider also gets its name.
+        let order = cx.entity_name();
+        tracing::info!("charging {cents} cents for {order} with the idempotency key {}", cx.id());
         Ok(true)
     }
 
