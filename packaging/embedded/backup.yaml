@@ -1,4 +1,6 @@
-# Saves a daily snapshot of the service in store.yaml or gossip.yaml. Build the image pogo:local with scripts/image.sh.
+# Saves a daily snapshot of the service in store.yaml or gossip.yaml. Replace `tenants` with your service's name.
+# Build the image pogo:local with scripts/image.sh, push it to your registry, and put its new name below.
+# The token and the states travel over plain HTTP, so the network between the pods must be private or encrypted.
 # Each job writes its own file. Copy the files out of the cluster, and delete the old ones.
 # Needs Kubernetes 1.31 or newer.
 apiVersion: v1
