@@ -5,7 +5,10 @@ use super::{
     requests::without_cas,
     *,
 };
-use crate::{node::wire::state_key, spec::Exclusivity};
+use crate::{
+    node::wire::state_key,
+    spec::{Exclusivity, Restart},
+};
 
 /// Returns an isolated node that has created `x` after `launched` seconds, and written so many checkpoints.
 fn isolated(launched: u64, checkpoints: u64, state: &'static [u8]) -> TestNode {
@@ -37,6 +40,24 @@ fn longer_history_wins_against_a_later_launch_and_the_loser_is_retained() {
     assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"long"[..]));
     assert_eq!((forks(&solo), losses(&solo)), (vec![("short".into(), None)], 1));
     assert_eq!(solo.node.inspect().forked_children(), [id("x")]);
+}
+
+#[test]
+fn completion_ends_only_the_state_that_its_run_has_seen() {
+    let mut solo = without_cas();
+    solo.advance(Duration::from_secs(60));
+    solo.start(spec("x").restart(Restart::Transient)).unwrap();
+    solo.ready("x");
+    solo.keeps("x", 1, b"short");
+    solo.exit("x", ExitReason::Normal);
+    solo.advance(Duration::from_secs(1));
+    assert_eq!((solo.published("x"), solo.started.len()), (Some(ReportPhase::Done), 1));
+
+    receive_state(&mut solo, &isolated(1, 3, b"long"));
+    solo.advance(Duration::from_secs(1));
+
+    assert_eq!(solo.started.len(), 2, "the child continues from the unseen state");
+    assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"long"[..]));
 }
 
 #[test]
